@@ -154,6 +154,23 @@ impl Cipher {
         });
         result.map_err(|_| CryptoError)
     }
+
+    /// Like [`Self::decrypt`] without associated data, but writes to `plaintext`, which must be as
+    /// long as `ciphertext`.
+    pub(crate) fn decrypt_into(
+        &self,
+        nonce: [u8; 12],
+        ciphertext: &[u8],
+        tag: &[u8; TAG_LEN],
+        plaintext: &mut [u8],
+    ) -> Result<(), CryptoError> {
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let result = with_stack_wipe(|| {
+            self.cipher
+                .open_separate_gather(nonce, Aad::empty(), ciphertext, tag, plaintext)
+        });
+        result.map_err(|_| CryptoError)
+    }
 }
 
 /// A key that protects other keys: an SSE-C key, a bucket key or a master key.

@@ -2,7 +2,9 @@
 //! Rogaway and Vizár, "Online Authenticated-Encryption and its Nonce-Reuse Misuse-Resistance",
 //! 2015).
 
-use bytes::{Buf, Bytes, BytesMut};
+use std::collections::VecDeque;
+
+use bytes::{Bytes, BytesMut};
 use types::ByteRange;
 
 use crate::CryptoError;
@@ -14,6 +16,8 @@ pub(crate) const CHUNK_LEN: u64 = 64 << 10;
 pub(crate) const TAG_LEN: usize = 16;
 
 const TAG_LEN_U64: u64 = TAG_LEN as u64;
+/// How many output buffers a decryptor keeps: about as many as a connection has queued.
+const REUSED_BUFFERS_MAX: usize = 4;
 
 /// Returns the ciphertext length for a plaintext of `size` bytes.
 pub fn ciphertext_len(size: u64) -> u64 {
@@ -173,7 +177,9 @@ pub struct StreamDecryptor {
     parts: std::vec::IntoIter<(EncryptedPart, ByteRange)>,
     current: Option<(ChunkCursor, ByteRange)>,
     /// Holds an incomplete chunk between calls.
-    buffer: BytesMut,
+    partial: BytesMut,
+    /// Recent output buffers, oldest first. Reusing them avoids zeroing new memory.
+    outputs: VecDeque<Bytes>,
 }
 
 impl StreamDecryptor {
@@ -187,7 +193,8 @@ impl StreamDecryptor {
             key: key.clone(),
             parts: ranges.into_iter(),
             current: None,
-            buffer: BytesMut::new(),
+            partial: BytesMut::new(),
+            outputs: VecDeque::new(),
         }
     }
 
@@ -199,7 +206,8 @@ impl StreamDecryptor {
     ///
     /// [`CryptoError`] if a chunk fails authentication or the input extends past the range.
     pub fn update(&mut self, mut input: Bytes) -> Result<Bytes, CryptoError> {
-        let mut output_len = 0;
+        let capacity = self.partial.len() + input.len();
+        let (mut output, mut start, mut end) = (None, 0, 0);
         while !input.is_empty() {
             if self.current.is_none() {
                 self.current = self.parts.next().map(|(part, part_range)| {
@@ -209,33 +217,53 @@ impl StreamDecryptor {
                 });
             }
             let (cursor, part_range) = self.current.as_mut().ok_or(CryptoError)?;
-            let (span, end) = (cursor.range(), output_len + cursor.len() + TAG_LEN);
-            if output_len == 0 {
-                self.buffer
-                    .reserve(input.len().max(end - self.buffer.len()));
+            let (span, chunk_len) = (cursor.range(), cursor.len() + TAG_LEN);
+            // Only a chunk that is split between inputs is copied.
+            let contiguous = (self.partial.is_empty() && input.len() >= chunk_len)
+                .then(|| input.split_to(chunk_len));
+            if contiguous.is_none() {
+                self.partial.reserve(chunk_len - self.partial.len());
+                if !fill(&mut self.partial, &mut input, chunk_len) {
+                    break;
+                }
             }
-            if !fill(&mut self.buffer, &mut input, end) {
-                break;
-            }
-            let chunk = self.buffer.get_mut(output_len..).ok_or(CryptoError)?;
-            let (text, tag) = chunk.split_last_chunk_mut().ok_or(CryptoError)?;
-            cursor.cipher.decrypt(cursor.nonce()?, &[], text, *tag)?;
+            let chunk = contiguous.as_deref().unwrap_or(&self.partial);
+            let (ciphertext, tag) = chunk.split_last_chunk().ok_or(CryptoError)?;
+            let output = output.get_or_insert_with(|| output_buffer(&mut self.outputs, capacity));
+            let plaintext = output.get_mut(end..end + cursor.len()).ok_or(CryptoError)?;
+            let (cipher, nonce) = (&cursor.cipher, cursor.nonce()?);
+            cipher.decrypt_into(nonce, ciphertext, tag, plaintext)?;
+            self.partial.clear();
             cursor.next_index += 1;
             let offset_in_chunk = |bound: u64| {
                 usize::try_from(bound.clamp(span.start, span.end) - span.start)
                     .map_err(|_| CryptoError)
             };
-            self.buffer
-                .truncate(output_len + offset_in_chunk(part_range.end)?);
             // Only the first chunk can start before the range.
-            self.buffer.advance(offset_in_chunk(part_range.start)?);
-            output_len = self.buffer.len();
+            start += offset_in_chunk(part_range.start)?;
+            end += offset_in_chunk(part_range.end)?;
             if span.end >= part_range.end {
                 self.current = None;
             }
         }
-        Ok(self.buffer.split_to(output_len).freeze())
+        let Some(output) = output.map(BytesMut::freeze) else {
+            return Ok(Bytes::new());
+        };
+        let plaintext = output.slice(start..end);
+        if self.current.is_some() {
+            self.outputs.push_back(output);
+        }
+        Ok(plaintext)
     }
+}
+
+/// Returns a buffer of at least `len` bytes: the oldest of `outputs`, if it is no longer in use.
+fn output_buffer(outputs: &mut VecDeque<Bytes>, len: usize) -> BytesMut {
+    let is_full = outputs.len() >= REUSED_BUFFERS_MAX;
+    let oldest = outputs.pop_front_if(|oldest| is_full || oldest.is_unique());
+    let oldest = oldest.and_then(|oldest| oldest.try_into_mut().ok());
+    let reusable = oldest.filter(|oldest| oldest.len() >= len);
+    reusable.unwrap_or_else(|| BytesMut::zeroed(len))
 }
 
 /// Moves bytes from `input` until `buffer` has `len` bytes. Returns whether it does.
@@ -377,6 +405,26 @@ mod tests {
         for len in [1, TAG_LEN_U64, CHUNK_LEN + TAG_LEN_U64 + 1] {
             assert_eq!(plaintext_len(len), Err(CryptoError), "{len}");
         }
+    }
+
+    #[test]
+    fn output_buffer_is_reused_only_after_it_is_dropped() {
+        let size = 4 * CHUNK_LEN;
+        let (parts, plain) = object(&[size]);
+        let mut encrypted = Bytes::from(encrypt(&parts, &plain, 70_000));
+        let mut decryptor = StreamDecryptor::new(&key(), &parts, ByteRange::full(size));
+        let mut next = || {
+            let chunk = encrypted.split_to(CHUNK_LEN as usize + TAG_LEN);
+            decryptor.update(chunk).unwrap()
+        };
+        let (first, second) = (next(), next());
+        let mut expected = plain.chunks(CHUNK_LEN as usize);
+        assert_eq!(first, expected.next().unwrap());
+        let address = first.as_ptr();
+        drop(first);
+        let (third, fourth) = (next(), next());
+        assert_eq!(third.as_ptr(), address);
+        assert!([second, third, fourth].iter().eq(expected));
     }
 
     #[test]
