@@ -138,14 +138,23 @@ pub(crate) fn unverified_data_shards(
     extent: &Extent,
     frames: &[Option<Bytes>],
 ) -> Option<Vec<Bytes>> {
-    let (k, size) = (extent.geometry.data(), usize::try_from(extent.size).ok()?);
+    let size = usize::try_from(extent.size).ok()?;
     let len = FRAME_HEADER_LEN + extent.geometry.shard_len(size);
     let shard = |shard| {
         let drive_index = placement::drive_of(u16::from(extent.rotation), shard, frames.len());
         let frame = frames.get(drive_index)?.as_ref()?;
         (frame.len() == len).then(|| frame.slice(FRAME_HEADER_LEN..))
     };
-    let mut shards: Vec<Option<Bytes>> = (0..frames.len()).map(shard).collect();
+    data_shards(set, extent, (0..frames.len()).map(shard).collect())
+}
+
+/// Returns the k data shards, reconstructing missing ones, or `None` if there are too few shards.
+fn data_shards(
+    set: &ErasureSet,
+    extent: &Extent,
+    mut shards: Vec<Option<Bytes>>,
+) -> Option<Vec<Bytes>> {
+    let k = extent.geometry.data();
     let missing = |shard: &usize| shards.get(*shard).is_some_and(Option::is_none);
     let lost: Vec<usize> = (0..k).filter(missing).collect();
     if !lost.is_empty() {
@@ -163,24 +172,17 @@ pub(crate) async fn read(
     frames: &[Option<Bytes>],
 ) -> Result<Vec<Bytes>, Error> {
     let k = extent.geometry.data();
-    let has_all_data = |shards: &[Option<Bytes>]| shards.iter().take(k).all(Option::is_some);
-    let enough =
-        |shards: &[Option<Bytes>]| has_all_data(shards) || shards.iter().flatten().count() >= k;
+    let enough = |shards: &[Option<Bytes>]| shards.iter().flatten().count() >= k;
     let gathered = gather(set, key_ref, extent, header, frames, enough).await;
     if gathered.saw_corruption {
         set.report_corruption(&key_ref.record_key, key_ref.slot);
     }
-    let shards = if has_all_data(&gathered.shards) {
-        gathered.shards
-    } else {
-        let missing = |shard: &usize| gathered.shards.get(*shard).is_some_and(Option::is_none);
-        let lost: Vec<usize> = (0..k).filter(missing).collect();
-        gathered.reconstruct(set, extent, &lost)?
-    };
+    let shards = data_shards(set, extent, gathered.shards);
+    let shards = shards.ok_or(missing_shards_error(gathered.unknown))?;
     let mut remaining = usize::try_from(extent.size).map_err(|_| Error::Damaged)?;
     let mut chunks = Vec::with_capacity(k);
     let mut crc = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme);
-    for shard in shards.iter().take(k).flatten() {
+    for shard in shards {
         let chunk = shard.slice(..remaining.min(shard.len()));
         remaining -= chunk.len();
         crc.update(&chunk);
