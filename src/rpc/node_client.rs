@@ -276,11 +276,16 @@ async fn poll_loop(node: Weak<PeerClient>) {
         if std::mem::replace(&mut last_digest, known_digest) != known_digest {
             known_digest = None;
         }
-        let pause_from = if is_waiting { started } else { Instant::now() };
+        let next_poll = match (is_waiting, known_digest) {
+            (true, _) => started + POLL_INTERVAL,
+            // A pause before the first waiting poll would add to its longer timeout.
+            (false, Some(_)) => started,
+            (false, None) => Instant::now() + POLL_INTERVAL,
+        };
         tokio::select! {
             biased;
             () = interrupted => known_digest = None,
-            () = sleep_until(pause_from + POLL_INTERVAL) => {}
+            () = sleep_until(next_poll) => {}
         }
     }
 }
