@@ -155,8 +155,12 @@ impl Cipher {
         result.map_err(|_| CryptoError)
     }
 
-    /// Like [`Self::decrypt`] without associated data, but writes to `plaintext`, which must be as
-    /// long as `ciphertext`.
+    /// Decrypts `ciphertext` into `plaintext`, without associated data.
+    ///
+    /// # Errors
+    ///
+    /// [`CryptoError`] if authentication fails or the two lengths differ. The contents of
+    /// `plaintext` are then unspecified.
     pub(crate) fn decrypt_into(
         &self,
         nonce: [u8; 12],

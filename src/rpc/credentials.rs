@@ -306,8 +306,10 @@ fn public_key(certificate: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDe
     Some(certificate.subject_public_key_info())
 }
 
-/// Returns the cryptography for TLS between nodes. It prefers AES-128, which has 10 rounds instead
-/// of 14, and matches the strength of the Ed25519 certificates.
+/// Returns the rustls crypto provider for connections between nodes.
+///
+/// It prefers AES-128-GCM, which is cheaper than AES-256-GCM and matches the 128-bit security level
+/// of the Ed25519 certificates.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     let mut provider = aws_lc_rs::default_provider();
     let suites = &mut provider.cipher_suites;
