@@ -15,8 +15,10 @@ impl FormatLevel {
     pub const ROLLOUTS: Self = Self(2);
     /// Adds object lock, lifecycle rules and the other bucket settings that came with them.
     pub const OBJECT_LOCK: Self = Self(3);
+    /// Adds foreign versions, the durable queue, bucket notifications and bucket replication.
+    pub const DATA_SERVICES: Self = Self(4);
     /// The highest level that this release can read and write.
-    pub const NEWEST: Self = Self(3);
+    pub const NEWEST: Self = Self(4);
 
     /// Whether this is [`Self::INITIAL`].
     pub fn is_initial(&self) -> bool {
