@@ -8,12 +8,11 @@ Both are only run as binaries. `--keep` saves mc's output for `test_mc_output.py
 """
 
 import json
-import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from harness import BINARY, PASSWORD, START_SECONDS, USER, Server, wait_until
+from harness import BINARY, Server
 from harness.mc_output import (
     OLDER,
     RECORDED_OUTPUT_FILE,
@@ -23,41 +22,11 @@ from harness.mc_output import (
     recorded_output,
     run_commands,
 )
-
-
-class Minio(Server):
-    def __init__(self, program, **kwargs):
-        super().__init__(**kwargs)
-        self.program = program
-
-    def start(self):
-        # MINIO_CI_CD allows drives on the root file system.
-        variables = {
-            "HOME": str(self.home),
-            "MINIO_ROOT_USER": USER,
-            "MINIO_ROOT_PASSWORD": PASSWORD,
-            "MINIO_UPDATE": "off",
-            "MINIO_BROWSER": "off",
-            "MINIO_CI_CD": "on",
-            **self.variables,
-        }
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(
-                [self.program, "server", "--address", self.address, *self.drive_args],
-                stdout=log,
-                stderr=log,
-                env=variables,
-            )
-        wait_until(
-            "MinIO is ready",
-            lambda: self.is_ready() and self.signed_request("GET", "/minio/admin/v3/list-users")[0] == 200,
-            START_SECONDS,
-        )
-        return self
+from harness.minio import Minio
 
 
 def main(mc, minio, keep=None):
-    minio = partial(Minio, minio)
+    minio = partial(Minio, 4, program=minio)
     with ThreadPoolExecutor() as threads:
         reference, on_minio, on_sarsen = threads.map(run_commands, [mc, BINARY, BINARY], [minio, minio, Server])
     if keep == "--keep":

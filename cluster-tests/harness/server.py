@@ -143,7 +143,7 @@ class Server:
         assert_equal(len(values), 1, f"samples of {start}")
         return float(values[0])
 
-    def client(self, secret=PASSWORD, user=USER, token=None, **options):
+    def client(self, secret=PASSWORD, user=USER, token=None, verify=None, **options):
         options = {
             "retries": {"max_attempts": 1},
             "s3": {"addressing_style": "path"},
@@ -159,6 +159,7 @@ class Server:
             aws_access_key_id=user,
             aws_secret_access_key=secret,
             aws_session_token=token,
+            verify=verify,
             config=Config(**options),
         )
 
