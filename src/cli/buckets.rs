@@ -1,14 +1,12 @@
 //! Bucket operations shared by several commands.
 
 use http::Method;
+use s3_client::{AdminRequest, ApiRequest, S3Client, child_text};
 use s3_types::{Document, parse_iso8601};
 use serde_json::Value;
 use types::Timestamp;
 
-use crate::admin::AdminRequest;
 use crate::error::Error;
-use crate::request::{ApiRequest, child_text};
-use crate::s3_client::S3Client;
 
 /// Returns the name and creation time of every bucket.
 pub(crate) async fn list(client: &S3Client) -> Result<Vec<(String, Timestamp)>, Error> {

@@ -12,14 +12,13 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use http::{HeaderValue, Method};
 use indicatif::ProgressBar;
+use s3_client::{ApiRequest, ApiResponse, S3Client};
 use tokio::task::{spawn, spawn_blocking};
 
 use crate::checksum::ChecksumVerifier;
 use crate::error::Error;
 use crate::list::ListEntry;
 use crate::location::RemotePath;
-use crate::request::{ApiRequest, ApiResponse};
-use crate::s3_client::S3Client;
 
 /// Minimum number of bytes per transfer request. Only the last chunk may be shorter.
 pub(crate) const MIN_CHUNK_LEN: u64 = 16 << 20;
@@ -229,7 +228,7 @@ impl RemoteObject {
                     .client
                     .send(&object.request(Method::GET).header("range", first_byte))
                     .await;
-                return Err(get_result.err().unwrap_or(error));
+                return Err(get_result.err().unwrap_or(error).into());
             }
             head => head?,
         };

@@ -35,15 +35,13 @@ use std::time::Duration;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::{Shell, generate};
 use http::{HeaderName, HeaderValue};
+use s3_client::{HostOverride, SseRules, now};
 use types::Timestamp;
 
 use crate::commands::admin::keys::parse_date;
 use crate::error::Error;
 use crate::list::ListMode;
-use crate::resolver::{self, HostOverride};
-use crate::s3_client::now;
 use crate::session::Session;
-use crate::sse::SseRules;
 
 /// Polling interval of `--watch`.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -94,7 +92,7 @@ pub(crate) struct GlobalArgs {
     #[arg(long, global = true, value_name = "SIZE", value_parser = find::parse_size)]
     pub(crate) limit_download: Option<u64>,
     /// Resolve HOST to this IP address instead of using DNS.
-    #[arg(long, global = true, value_name = "HOST[:PORT]=IP", value_parser = resolver::parse_override)]
+    #[arg(long, global = true, value_name = "HOST[:PORT]=IP", value_parser = s3_client::parse_override)]
     pub(crate) resolve: Vec<HostOverride>,
     /// Send this header with every request.
     #[arg(short = 'H', long, global = true, value_name = "NAME:VALUE", value_parser = parse_header)]

@@ -11,6 +11,7 @@ use auth::url_encode;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method};
 use indicatif::{ProgressBar, ProgressStyle};
+use s3_client::ApiRequest;
 use s3_types::ChecksumAlgorithm;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -24,7 +25,6 @@ use crate::list::ListEntry;
 use crate::location::{Location, RemotePath, path_to_str};
 use crate::move_source::MoveSource;
 use crate::output::format_size;
-use crate::request::ApiRequest;
 use crate::resume::ResumeFile;
 use crate::save::save_to_file;
 use crate::session::{Resource, Session};
@@ -447,12 +447,9 @@ async fn copy_in_one_request(object: &RemoteObject, upload: &Upload) -> Result<(
         .headers(&upload.headers)
         .headers(&copy_source_headers(object)?);
     // A slow copy sends status 200 before it finishes, so only the body confirms success.
-    upload
-        .client
-        .send(&request)
-        .await?
-        .parse_xml("CopyObjectResult")
-        .map(drop)
+    let response = upload.client.send(&request).await?;
+    response.parse_xml("CopyObjectResult")?;
+    Ok(())
 }
 
 /// Copies a large object on the server with UploadPartCopy.

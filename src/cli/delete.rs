@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::Method;
+use s3_client::{ApiError, ApiRequest, S3Client, child_text};
 use s3_types::Document;
 
-use crate::error::{ApiError, Error};
+use crate::error::Error;
 use crate::location::RemotePath;
-use crate::request::{ApiRequest, child_text};
-use crate::s3_client::S3Client;
 
 /// S3's limit on objects per DeleteObjects request.
 const MAX_BATCH_LEN: usize = 1000;

@@ -1,9 +1,9 @@
 //! Client errors and the hints printed with them.
 
-use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use s3_client::ApiError;
 use serde_json::{Value, json};
 
 /// A failed command or operation. Every variant displays as a single line.
@@ -48,23 +48,17 @@ pub(crate) enum Error {
     Output(#[from] io::Error),
 }
 
-/// An error response from the S3 or admin API.
-#[derive(Debug, Default, Clone)]
-pub(crate) struct ApiError {
-    /// The target of the request, as `alias/bucket/key`.
-    pub(crate) resource: String,
-    pub(crate) status: u16,
-    /// The S3 error code.
-    pub(crate) code: String,
-    pub(crate) message: String,
-    /// The region that the request should have been signed for.
-    pub(crate) region: Option<String>,
-}
-
-impl fmt::Display for ApiError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let message = self.message.trim_end_matches('.');
-        write!(f, "`{}`: {message} ({})", self.resource, self.code)
+impl From<s3_client::Error> for Error {
+    fn from(error: s3_client::Error) -> Self {
+        use s3_client::Error as Cause;
+        match error {
+            Cause::Config(message) => Self::Usage(message),
+            Cause::Unreachable { url, reason } => Self::Unreachable { url, reason },
+            Cause::Api(api_error) => Self::Api(api_error),
+            Cause::ChecksumMismatch(name) => Self::ChecksumMismatch(name),
+            Cause::InvalidResponse(name) => Self::InvalidResponse(name),
+            Cause::Source(error) => Self::Input(error),
+        }
     }
 }
 
@@ -95,16 +89,8 @@ impl Error {
     /// Returns whether the error is likely to be transient.
     pub(crate) fn is_retryable(&self) -> bool {
         match self {
-            Self::Api(api_error) => {
-                // AWS can return the first two codes with status 200, for CopyObject and
-                // CompleteMultipartUpload.
-                matches!(
-                    api_error.code.as_str(),
-                    "InternalError" | "SlowDown" | "RequestTimeout"
-                ) || matches!(api_error.status, 500 | 502 | 503 | 504)
-            }
-            Self::Unreachable { .. } => true,
-            _ => false,
+            Self::Api(api_error) => api_error.is_retryable(),
+            _ => matches!(self, Self::Unreachable { .. }),
         }
     }
 
@@ -206,21 +192,5 @@ mod tests {
         let json = api_error("NoSuchBucket", 404).to_json();
         assert_eq!(json["error"]["cause"]["error"]["Code"], "NoSuchBucket");
         assert_eq!(json["status"], "error");
-    }
-
-    #[test]
-    fn only_transient_errors_are_retryable() {
-        for (status, retryable) in [
-            (400, false),
-            (403, false),
-            (404, false),
-            (500, true),
-            (503, true),
-        ] {
-            assert_eq!(api_error("X", status).is_retryable(), retryable, "{status}");
-        }
-        assert!(api_error("InternalError", 200).is_retryable());
-        assert!(api_error("NoSuchKey", 404).is_not_found());
-        assert!(!api_error("AccessDenied", 403).is_not_found());
     }
 }

@@ -9,13 +9,12 @@ use std::sync::Arc;
 
 use auth::url_decode;
 use http::Method;
+use s3_client::{ApiRequest, ApiResponse, S3Client, child_text};
 use s3_types::{Element, parse_http_date, parse_iso8601};
 use types::Timestamp;
 
 use crate::error::Error;
 use crate::location::{RemotePath, path_to_str};
-use crate::request::{ApiRequest, ApiResponse, child_text};
-use crate::s3_client::S3Client;
 
 /// An object, file, folder or multipart upload in a listing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

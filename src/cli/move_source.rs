@@ -4,6 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use http::{HeaderValue, Method};
+use s3_client::{ApiRequest, now};
 use s3_types::parse_http_date;
 use tokio::time::sleep;
 use types::Timestamp;
@@ -12,8 +13,6 @@ use crate::chunk_stream::RemoteObject;
 use crate::error::Error;
 use crate::list::ListEntry;
 use crate::location::Location;
-use crate::request::ApiRequest;
-use crate::s3_client::now;
 use crate::session::{Resource, Session};
 
 /// `Last-Modified` has a resolution of one second.
@@ -116,10 +115,12 @@ async fn remove_object(object: RemoteObject, may_be_target: bool) -> Result<(), 
         Err(error) if error.code() == "PreconditionFailed" => {
             Err(source_changed(&Location::Remote(remote)))
         }
-        Err(error) if error.code() == "NotImplemented" => client.send(&delete()).await.map(drop),
+        Err(error) if error.code() == "NotImplemented" => {
+            Ok(client.send(&delete()).await.map(drop)?)
+        }
         // An earlier attempt succeeded, but its response was lost.
         Err(error) if error.code() == "NoSuchKey" => Ok(()),
-        result => result.map(drop),
+        result => Ok(result.map(drop)?),
     }
 }
 

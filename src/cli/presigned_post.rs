@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use s3_client::{S3Client, now};
 use s3_types::iso8601;
 use serde_json::{Value, json};
 use types::Timestamp;
@@ -12,7 +13,6 @@ use types::Timestamp;
 use crate::config::Alias;
 use crate::error::Error;
 use crate::location::RemotePath;
-use crate::s3_client::{S3Client, now};
 
 /// The conditions of a POST policy.
 pub(crate) struct PresignedPost<'a> {

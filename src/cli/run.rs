@@ -8,17 +8,14 @@ use std::process::ExitCode;
 
 use clap::{Arg, CommandFactory, FromArgMatches};
 use parking_lot::Mutex;
+use s3_client::{RateLimiter, TlsVerification, TransportOptions};
 use tokio::runtime::Runtime;
 
 use crate::commands::{Cli, GlobalArgs};
 use crate::config::Config;
 use crate::error::Error;
 use crate::output::Output;
-use crate::rate_limit::RateLimiter;
-use crate::resolver;
-use crate::s3_client::TransportOptions;
 use crate::session::Session;
-use crate::tls::TlsVerification;
 
 /// When the binary has this name, the client handles every command line.
 const MC: &str = "mc";
@@ -131,7 +128,7 @@ fn new_session(
         .get("MC_RESOLVE")
         .into_iter()
         .flat_map(|list| list.split_terminator(','));
-    let overrides: Result<Vec<_>, _> = specs.map(resolver::parse_override).collect();
+    let overrides: Result<Vec<_>, _> = specs.map(s3_client::parse_override).collect();
     let overrides = overrides.map_err(|reason| Error::Usage(format!("MC_RESOLVE: {reason}")))?;
     Ok(Session {
         program: program.to_owned(),
@@ -141,8 +138,8 @@ fn new_session(
             true => TlsVerification::Disabled,
             false => TlsVerification::Enabled,
         },
-        debug: global.debug || env_flag(env_vars, "MC_DEBUG"),
         transport: TransportOptions {
+            debug: global.debug || env_flag(env_vars, "MC_DEBUG"),
             upload_limit: global.limit_upload.and_then(RateLimiter::new),
             download_limit: global.limit_download.and_then(RateLimiter::new),
             host_overrides: [global.resolve.clone(), overrides].concat(),

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use s3_client::{Endpoint, S3Client, TlsVerification, TransportOptions};
 
 use crate::chunk_stream::RemoteObject;
 use crate::config::{Alias, Config};
@@ -13,8 +14,6 @@ use crate::error::Error;
 use crate::list::{BucketLister, Depth, DirWalker, EntryKind, ListEntry, ListMode, Listing};
 use crate::location::{Location, RemotePath, base_name, path_to_str};
 use crate::output::Output;
-use crate::s3_client::{S3Client, TransportOptions};
-use crate::tls::TlsVerification;
 
 /// The context of one client invocation.
 pub(crate) struct Session {
@@ -23,8 +22,6 @@ pub(crate) struct Session {
     pub(crate) output: Output,
     pub(crate) config: Config,
     pub(crate) verification: TlsVerification,
-    /// Whether each request is logged to standard error.
-    pub(crate) debug: bool,
     pub(crate) transport: TransportOptions,
     pub(crate) clients: Mutex<BTreeMap<String, Arc<S3Client>>>,
 }
@@ -92,14 +89,45 @@ impl Session {
 
     /// Creates an uncached client for an alias that need not be in the configuration.
     pub(crate) fn new_client(&self, name: &str, alias: &Alias) -> Result<S3Client, Error> {
-        S3Client::new(
-            name,
-            alias,
-            self.verification,
-            &self.ca_dir(),
-            self.debug,
-            self.transport.clone(),
-        )
+        self.client_with(name, alias, self.transport.clone())
+    }
+
+    /// Like [`Self::new_client`], with other transport options than those of the command line.
+    pub(crate) fn client_with(
+        &self,
+        name: &str,
+        alias: &Alias,
+        transport: TransportOptions,
+    ) -> Result<S3Client, Error> {
+        let invalid = |reason: &dyn std::fmt::Display| {
+            Error::Usage(format!(
+                "invalid alias `{name}`: {reason}. Update it with `alias set {name} URL KEY \
+                 SECRET`"
+            ))
+        };
+        if alias.api.eq_ignore_ascii_case("s3v2") {
+            return Err(invalid(&"Signature Version 2 is not supported"));
+        }
+        let endpoint = Endpoint {
+            name: name.to_owned(),
+            url: alias.url.clone(),
+            access_key: alias.access_key.clone(),
+            secret_key: alias.secret_key.clone(),
+            session_token: alias.session_token.clone(),
+            region: None,
+            virtual_hosted: match alias.path.as_str() {
+                "on" => Some(false),
+                "off" | "dns" => Some(true),
+                _ => None,
+            },
+        };
+        // Loading the system CA certificates is slow, and unnecessary for plain HTTP.
+        let verification = match alias.url.starts_with("http://") {
+            true => TlsVerification::Disabled,
+            false => self.verification,
+        };
+        let tls = s3_client::tls_config(verification, &self.ca_dir())?;
+        S3Client::new(&endpoint, tls, transport).map_err(|reason| invalid(&reason))
     }
 
     /// Formats a location as `mc` does in JSON output: an absolute path or an unencoded URL.

@@ -1,13 +1,12 @@
-//! Server-side encryption (SSE) flags, and the request headers they produce for each path prefix.
+//! Server-side encryption (SSE) flags.
 
 use base64::Engine;
-use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use clap::Args;
-use http::{HeaderMap, HeaderName, HeaderValue};
-use md5::{Digest, Md5};
+use http::HeaderValue;
+use s3_client::{SseMode, SseRules};
 
 use crate::error::Error;
-use crate::location::RemotePath;
 
 const KEY_LEN: usize = 32;
 
@@ -36,17 +35,6 @@ pub(crate) struct SseWriteArgs {
     /// Encrypt objects under this prefix with the named master key (SSE-KMS).
     #[arg(long, value_name = "ALIAS/BUCKET/PREFIX=NAME")]
     enc_kms: Vec<String>,
-}
-
-/// Encryption modes by `ALIAS/BUCKET/PREFIX`. The longest matching prefix wins.
-#[derive(Clone, Default)]
-pub(crate) struct SseRules(Vec<(String, SseMode)>);
-
-#[derive(Clone)]
-enum SseMode {
-    Customer([u8; KEY_LEN]),
-    S3,
-    Kms(String),
 }
 
 impl SseReadArgs {
@@ -102,61 +90,4 @@ impl SseWriteArgs {
         }
         Ok(SseRules(rules))
     }
-}
-
-impl SseRules {
-    pub(crate) fn prefixes(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().map(|(prefix, _)| prefix.as_str())
-    }
-
-    /// Returns the headers for a request that creates the object or starts its multipart upload.
-    pub(crate) fn create_headers(&self, object: &RemotePath) -> HeaderMap {
-        match self.mode_for(object) {
-            Some(SseMode::S3) => sse_headers("x-amz", &[("", "AES256")]),
-            Some(SseMode::Kms(name)) => {
-                sse_headers("x-amz", &[("", "aws:kms"), ("-aws-kms-key-id", name)])
-            }
-            _ => self.access_headers(object),
-        }
-    }
-
-    /// Returns the SSE-C headers, if any, for reading the object or continuing its upload.
-    pub(crate) fn access_headers(&self, object: &RemotePath) -> HeaderMap {
-        self.sse_c_headers(object, "x-amz")
-    }
-
-    /// Returns the SSE-C headers, if any, for using the object as a copy source.
-    pub(crate) fn copy_source_headers(&self, object: &RemotePath) -> HeaderMap {
-        self.sse_c_headers(object, "x-amz-copy-source")
-    }
-
-    fn sse_c_headers(&self, object: &RemotePath, header_prefix: &str) -> HeaderMap {
-        let Some(SseMode::Customer(key)) = self.mode_for(object) else {
-            return HeaderMap::new();
-        };
-        let (key, md5) = (STANDARD.encode(key), STANDARD.encode(Md5::digest(key)));
-        let pairs = [
-            ("-customer-algorithm", "AES256"),
-            ("-customer-key", &key),
-            ("-customer-key-md5", &md5),
-        ];
-        sse_headers(header_prefix, &pairs)
-    }
-
-    fn mode_for(&self, object: &RemotePath) -> Option<&SseMode> {
-        let name = object.to_string();
-        let matching = self.0.iter().filter(|(prefix, _)| name.starts_with(prefix));
-        matching
-            .max_by_key(|(prefix, _)| prefix.len())
-            .map(|(_, mode)| mode)
-    }
-}
-
-fn sse_headers(header_prefix: &str, pairs: &[(&str, &str)]) -> HeaderMap {
-    let header = |(suffix, value): &(&str, &str)| {
-        let name = HeaderName::try_from(format!("{header_prefix}-server-side-encryption{suffix}"));
-        let value = HeaderValue::from_str(value).expect("values are validated during parsing");
-        (name.expect("names are built from constants"), value)
-    };
-    pairs.iter().map(header).collect()
 }

@@ -2,12 +2,11 @@
 
 use auth::url_encode;
 use http::{HeaderValue, Method};
+use s3_client::{ApiRequest, S3Client};
 use s3_types::{TagSet, TagTarget, parse_tagging};
 
 use crate::error::Error;
 use crate::location::RemotePath;
-use crate::request::ApiRequest;
-use crate::s3_client::S3Client;
 
 /// Builds a `?tagging` request for a bucket or object.
 pub(crate) fn request(method: Method, target: &RemotePath, version: Option<&str>) -> ApiRequest {

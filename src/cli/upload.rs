@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use indicatif::ProgressBar;
+use s3_client::{ApiRequest, S3Client, child_text};
 use s3_types::{
     Checksum, ChecksumAlgorithm, ChecksumType, Document, ObjectChecksum, combine_crcs,
     composite_checksum,
@@ -20,9 +21,7 @@ use crate::checksum::compute_checksum;
 use crate::chunk_stream::{ChunkStream, MAX_PARTS};
 use crate::error::Error;
 use crate::location::RemotePath;
-use crate::request::{ApiRequest, child_text};
 use crate::resume::ResumeFile;
-use crate::s3_client::S3Client;
 
 /// Default number of parts uploaded concurrently.
 const DEFAULT_PART_CONCURRENCY: usize = 4;
@@ -125,7 +124,7 @@ impl Upload {
         let request = self
             .with_checksum(request, compute_checksum(self.algorithm, &bytes))
             .body(bytes);
-        self.client.send(&request).await.map(drop)
+        Ok(self.client.send(&request).await.map(drop)?)
     }
 
     /// Builds a request for an existing multipart upload.

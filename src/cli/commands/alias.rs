@@ -5,12 +5,12 @@ use std::io::{Read, stdin};
 
 use clap::Subcommand;
 use http::Method;
+use s3_client::ApiRequest;
 use serde_json::json;
 
 use crate::config::{Alias, is_valid_alias};
 use crate::error::Error;
 use crate::input;
-use crate::request::ApiRequest;
 use crate::session::Session;
 
 /// Subcommands of `alias`.
@@ -160,7 +160,7 @@ async fn set(session: &mut Session, name: String, entry: Alias) -> Result<(), Er
     let client = session.new_client(&name, &entry)?;
     match client.send(&ApiRequest::service(Method::GET, "")).await {
         // Valid credentials may lack permission to list buckets.
-        Err(error) if error.code() != "AccessDenied" => return Err(error),
+        Err(error) if error.code() != "AccessDenied" => return Err(error.into()),
         _ => {}
     }
     let record = json!({ "alias": name, "URL": entry.url, "accessKey": entry.access_key, "secretKey": entry.secret_key, "api": entry.api, "path": entry.path });

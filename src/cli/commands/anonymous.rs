@@ -5,13 +5,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
+use s3_client::{ApiRequest, S3Client};
 use serde_json::{Value, json};
 
 use crate::error::Error;
 use crate::list::Depth;
 use crate::location::{Location, RemotePath};
-use crate::request::ApiRequest;
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 /// Arguments of `anonymous`.
@@ -253,7 +252,7 @@ pub(crate) async fn get_policy(client: &S3Client, bucket: &str) -> Result<Value,
         Err(error) if error.code() == "NoSuchBucketPolicy" => {
             Ok(json!({ "Version": "2012-10-17", "Statement": [] }))
         }
-        Err(error) => Err(error),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -264,7 +263,7 @@ async fn put_policy(client: &S3Client, bucket: &str, policy: &Value) -> Result<(
     if !empty {
         request = request.body(policy.to_string()).with_content_md5();
     }
-    client.send(&request).await.map(drop)
+    Ok(client.send(&request).await.map(drop)?)
 }
 
 /// Returns the ARN that matches all objects under `target`.

@@ -7,12 +7,11 @@ use admin_types::batch::{JobList, JobStatus, JobSummary};
 use clap::{Args, Subcommand};
 use http::Method;
 use indicatif::ProgressBar;
+use s3_client::{AdminRequest, S3Client};
 use serde_json::json;
 use tokio::time::sleep;
 
-use crate::admin::AdminRequest;
 use crate::error::Error;
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);

@@ -3,6 +3,7 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
+use s3_client::ApiRequest;
 use s3_types::{
     ObjectOwnership, PublicAccessBlock, S3Error, ownership_controls, parse_ownership_controls,
     parse_public_access_block, public_access_block_configuration,
@@ -10,7 +11,6 @@ use s3_types::{
 use serde_json::json;
 
 use crate::error::Error;
-use crate::request::ApiRequest;
 use crate::session::Session;
 
 /// A sub-resource of a bucket.

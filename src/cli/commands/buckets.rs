@@ -4,6 +4,7 @@ use std::fs;
 
 use clap::Args;
 use http::{HeaderValue, Method};
+use s3_client::ApiRequest;
 use s3_types::{Versioning, versioning_configuration};
 use serde_json::json;
 
@@ -11,7 +12,6 @@ use crate::buckets;
 use crate::commands::rm::empty_bucket;
 use crate::error::Error;
 use crate::location::Location;
-use crate::request::ApiRequest;
 use crate::session::Session;
 
 /// Arguments of `mb`.
@@ -69,7 +69,7 @@ impl MbArgs {
         if !target.key.is_empty() {
             match client.send(&folder).await {
                 Err(error) if error.code() == "NoSuchBucket" => {}
-                result => return result.map(|_| region),
+                result => return Ok(result.map(|_| region)?),
             }
         }
         let mut request = buckets::create_request(&target.bucket, &region);

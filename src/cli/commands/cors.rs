@@ -6,11 +6,11 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use http::Method;
+use s3_client::ApiRequest;
 use s3_types::{CorsRule, cors_configuration, parse_cors};
 use serde_json::{Value, json};
 
 use crate::error::Error;
-use crate::request::ApiRequest;
 use crate::session::Session;
 
 /// Subcommands of `cors`.

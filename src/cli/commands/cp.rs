@@ -7,6 +7,7 @@ use std::sync::Arc;
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use s3_client::now;
 use s3_types::{ChecksumAlgorithm, TagTarget};
 use types::{Retention, RetentionMode, RetentionPeriod};
 
@@ -18,7 +19,6 @@ use crate::copy::{CopyOptions, CopyQueue, MAX_SINGLE_PUT_LEN};
 use crate::error::Error;
 use crate::list::{BucketLister, Depth, ListEntry, ListMode};
 use crate::location::{Location, base_name};
-use crate::s3_client::now;
 use crate::session::{Resource, Session};
 use crate::sse::SseWriteArgs;
 use crate::tags;

@@ -2,11 +2,11 @@
 
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::ApiRequest;
 use s3_types::{BucketEncryption, Encryption, encryption_configuration, parse_encryption};
 use serde_json::json;
 
 use crate::error::Error;
-use crate::request::ApiRequest;
 use crate::session::Session;
 
 /// Subcommands of `encrypt`.

@@ -5,6 +5,7 @@ use std::process::Command as Process;
 
 use clap::Args;
 use regex_lite::Regex;
+use s3_client::now;
 use serde_json::json;
 use tokio::time::sleep;
 use types::Timestamp;
@@ -17,7 +18,6 @@ use crate::error::Error;
 use crate::list::{Depth, EntryKind, ListEntry, ListMode};
 use crate::location::{Location, base_name};
 use crate::output::{format_size, format_time};
-use crate::s3_client::now;
 use crate::session::Session;
 use crate::tags;
 

@@ -7,14 +7,12 @@ use admin_types::info::ServerInfo;
 use clap::Args;
 use futures_util::future::join_all;
 use http::Method;
+use s3_client::{AdminRequest, ApiRequest, S3Client, str_field};
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
-use crate::admin::{AdminRequest, str_field};
 use crate::config::Alias;
 use crate::error::Error;
-use crate::request::ApiRequest;
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -56,10 +54,10 @@ impl ReadyArgs {
                         .output
                         .print(record, format!("The cluster '{alias}' is ready"));
                 }
-                Err(Error::Api(api_error)) if api_error.status == 404 => {
+                Err(s3_client::Error::Api(api_error)) if api_error.status == 404 => {
                     return Err(Error::Api(api_error));
                 }
-                Err(Error::Api(_)) => (
+                Err(s3_client::Error::Api(_)) => (
                     json!({ "alias": alias, "healthy": false }),
                     format!("The cluster '{alias}' is not ready"),
                 ),

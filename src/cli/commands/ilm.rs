@@ -9,12 +9,11 @@ use std::io::{read_to_string, stdin};
 
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{ApiRequest, S3Client};
 use serde_json::{Value, json};
 
 use self::flags::RuleFlags;
 use crate::error::Error;
-use crate::request::ApiRequest;
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 /// Subcommands of `ilm`. Older versions of `mc` omit the word `rule`.
@@ -260,7 +259,7 @@ async fn save_rules(client: &S3Client, bucket: &str, rules: &[Value]) -> Result<
             .body(document::rules_to_xml(rules)?)
             .with_content_md5(),
     };
-    client.send(&request).await.map(drop)
+    Ok(client.send(&request).await.map(drop)?)
 }
 
 fn status(is_enabled: bool) -> &'static str {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use http::Method;
+use s3_client::{ApiRequest, now};
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -18,8 +19,6 @@ use crate::file_attrs::FileAttrs;
 use crate::list::{Depth, ListEntry, Listing};
 use crate::location::Location;
 use crate::output::Output;
-use crate::request::ApiRequest;
-use crate::s3_client::now;
 use crate::session::{Resource, Session};
 
 /// Arguments of `mirror`.

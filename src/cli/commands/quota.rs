@@ -3,9 +3,9 @@
 use admin_types::buckets::BucketQuota;
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::AdminRequest;
 use serde_json::json;
 
-use crate::admin::AdminRequest;
 use crate::commands::find::parse_size;
 use crate::error::Error;
 use crate::output::format_size;

@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{ApiRequest, now};
 use s3_types::{iso8601, object_lock_configuration, parse_object_lock, parse_retention};
 use serde_json::json;
 use types::{DefaultRetention, ObjectLockConfig, Retention, RetentionMode, RetentionPeriod};
@@ -10,8 +11,6 @@ use crate::commands::selection::{Selected, SelectionArgs};
 use crate::error::Error;
 use crate::location::RemotePath;
 use crate::output::format_time;
-use crate::request::ApiRequest;
-use crate::s3_client::now;
 use crate::session::Session;
 
 /// The error code for a version that has no retention, or no legal hold status.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use http::{HeaderValue, Method};
+use s3_client::{ApiRequest, S3Client, now};
 use serde_json::json;
 use types::Timestamp;
 
@@ -18,8 +19,6 @@ use crate::delete::{BatchDeleter, DeleteOutcome};
 use crate::error::Error;
 use crate::list::{BucketLister, Depth, EntryKind, ListEntry, ListMode};
 use crate::location::{Location, RemotePath};
-use crate::request::ApiRequest;
-use crate::s3_client::{S3Client, now};
 use crate::session::{Resource, Session};
 
 /// Arguments of `rm`.

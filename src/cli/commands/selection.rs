@@ -2,12 +2,12 @@
 
 use clap::Args;
 use http::Method;
+use s3_client::ApiRequest;
 
 use crate::commands::VersionArgs;
 use crate::error::Error;
 use crate::list::{Depth, ListMode};
 use crate::location::{Location, RemotePath};
-use crate::request::ApiRequest;
 use crate::session::{Resource, Session};
 
 /// Flags that select one version, or many.

@@ -8,18 +8,16 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{ApiRequest, now, str_field};
 use s3_types::{iso8601, parse_iso8601};
 use serde_json::{Map, Value, json};
 
-use crate::admin::str_field;
 use crate::commands::parse_duration;
 use crate::config::write_private;
 use crate::error::Error;
 use crate::list::Depth;
 use crate::location::{Location, RemotePath};
 use crate::presigned_post::{KeyMatch, PresignedPost};
-use crate::request::ApiRequest;
-use crate::s3_client::now;
 use crate::session::Session;
 
 /// The longest validity that SigV4 allows for a presigned URL: seven days.
@@ -129,10 +127,10 @@ pub(super) async fn presign_download(
     if let Some(version) = version {
         request = request.query("versionId", version);
     }
-    session
+    Ok(session
         .client(&target.alias)?
         .presign(&request, lifetime)
-        .await
+        .await?)
 }
 
 /// History entries by presigned URL or upload command.

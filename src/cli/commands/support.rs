@@ -8,9 +8,9 @@ use std::path::PathBuf;
 use auth::decrypt_with_one_time_key;
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::AdminRequest;
 use serde_json::{Map, Value, json};
 
-use crate::admin::AdminRequest;
 use crate::config::write_private;
 use crate::error::Error;
 use crate::session::Session;

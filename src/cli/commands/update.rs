@@ -11,7 +11,6 @@ use serde_json::json;
 
 use crate::error::Error;
 use crate::session::Session;
-use crate::tls;
 
 /// Arguments of `update`.
 #[derive(Args)]
@@ -45,7 +44,7 @@ impl SelfUpdateArgs {
         let keys = TrustedKeys::parse(&self.public_key.unwrap_or_default());
         let keys = keys.ok_or_else(|| usage("the public key is not a minisign public key"))?;
         let bytes = if source.contains("://") {
-            let tls = tls::config(session.verification, &session.ca_dir())?;
+            let tls = s3_client::tls_config(session.verification, &session.ca_dir())?;
             http_client::download(tls, &source, BUNDLE_LEN_MAX).await
         } else {
             fs::read(&source).map(Into::into)

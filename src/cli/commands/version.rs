@@ -2,14 +2,13 @@
 
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{ApiRequest, S3Client, child_text};
 use s3_types::{
     Versioning, VersioningExclusions, parse_versioning, versioning_configuration_with_exclusions,
 };
 use serde_json::json;
 
 use crate::error::Error;
-use crate::request::{ApiRequest, child_text};
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 /// Subcommands of `version`.

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use source::{Source, count_word, production, repository_files, test_modules};
 
 /// The crates by layer. A crate may import only lower layers.
-const LAYERS: [&[&str]; 23] = [
+const LAYERS: [&[&str]; 24] = [
     &["types"],
     &["lifecycle"],
     &[
@@ -28,6 +28,7 @@ const LAYERS: [&[&str]; 23] = [
     ],
     &["auth"],
     &["http-client"],
+    &["s3-client"],
     &["drive", "membership", "kms", "cli"],
     &["proto"],
     &["rpc"],

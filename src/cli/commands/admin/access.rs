@@ -9,9 +9,9 @@ use admin_types::access::{
 };
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::AdminRequest;
 use serde_json::json;
 
-use crate::admin::AdminRequest;
 use crate::error::Error;
 use crate::location::RemotePath;
 use crate::session::Session;

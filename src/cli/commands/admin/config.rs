@@ -7,13 +7,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{AdminRequest, S3Client};
 use s3_types::{http_date, parse_iso8601};
 use serde_json::{Value, json};
 
-use crate::admin::AdminRequest;
 use crate::error::Error;
 use crate::output::format_time;
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 /// Subcommands of `admin config`.
@@ -174,7 +173,7 @@ async fn get(session: &Session, client: &S3Client, subsystem: &str) -> Result<()
 
 async fn send(client: &S3Client, method: Method, path: &str, text: &str) -> Result<(), Error> {
     let send = AdminRequest::new(client, method, path).encrypted_text(text)?;
-    send.send().await
+    Ok(send.send().await?)
 }
 
 fn print_applied(session: &Session) -> Result<(), Error> {

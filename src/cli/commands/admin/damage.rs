@@ -3,9 +3,9 @@
 use admin_types::damage::{DamageEntry, DamageList, VersionSummary};
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{AdminRequest, array_items};
 use serde_json::Value;
 
-use crate::admin::{AdminRequest, array_items};
 use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
@@ -61,13 +61,13 @@ impl Target {
     async fn send(&self, route: &str, session: &Session) -> Result<(DamageEntry, Value), Error> {
         let remote = session.parse_remote(&self.path)?;
         let client = session.client(&remote.alias)?;
-        AdminRequest::new(&client, Method::POST, route)
+        Ok(AdminRequest::new(&client, Method::POST, route)
             .query("bucket", &remote.bucket)
             .query("key", &remote.key)
             .query("versionId", self.version_id.as_deref().unwrap_or_default())
             .query("force", &self.force.to_string())
             .read_document()
-            .await
+            .await?)
     }
 }
 

@@ -4,8 +4,8 @@ use admin_types::fault_map::{FaultMap, MapDrive};
 use admin_types::info::Tolerance;
 use clap::Args;
 use http::Method;
+use s3_client::AdminRequest;
 
-use crate::admin::AdminRequest;
 use crate::error::Error;
 use crate::session::Session;
 

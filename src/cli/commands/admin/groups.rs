@@ -3,11 +3,10 @@
 use admin_types::iam::{GroupInfo, UpdateGroupRequest};
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{AdminRequest, S3Client};
 use serde_json::json;
 
-use crate::admin::AdminRequest;
 use crate::error::Error;
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 /// Subcommands of `admin group`.

@@ -8,13 +8,12 @@ use admin_types::heal::{
 };
 use clap::Args;
 use http::Method;
+use s3_client::{AdminRequest, S3Client};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::admin::AdminRequest;
 use crate::commands::admin::operations::POLL_INTERVAL;
 use crate::error::Error;
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 /// Arguments of `admin heal`.

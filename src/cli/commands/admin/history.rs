@@ -5,9 +5,9 @@ use std::time::Duration;
 use admin_types::history::MetricsHistory;
 use clap::Args;
 use http::Method;
+use s3_client::AdminRequest;
 use types::Timestamp;
 
-use crate::admin::AdminRequest;
 use crate::commands::parse_duration;
 use crate::error::Error;
 use crate::output::{Output, format_size, format_time};

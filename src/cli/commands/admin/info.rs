@@ -7,9 +7,9 @@ use admin_types::info::{
 };
 use clap::Args;
 use http::Method;
+use s3_client::{AdminRequest, parse_document};
 use serde_json::{Value, json};
 
-use crate::admin::{AdminRequest, parse_document};
 use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;

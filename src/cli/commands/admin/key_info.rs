@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use admin_types::access_keys::{AccessKeyInfo, OidcProviderKeys, ServiceAccountList, UserKeys};
 use clap::Args;
 use http::Method;
+use s3_client::AdminRequest;
 use s3_types::parse_iso8601;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::admin::AdminRequest;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -134,10 +134,10 @@ impl ListKeysArgs {
                 .await
             {
                 Err(error) if error.code() == "AccessDenied" && !self.all => {}
-                response => return response,
+                response => return Ok(response?),
             }
         }
-        request().read_encrypted_document().await
+        Ok(request().read_encrypted_document().await?)
     }
 }
 

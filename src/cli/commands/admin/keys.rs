@@ -9,18 +9,17 @@ use admin_types::access_keys::{
 };
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{AdminRequest, S3Client, now};
 use s3_types::{iso8601, parse_iso8601};
 use serde_json::json;
 use types::Timestamp;
 
-use crate::admin::AdminRequest;
 use crate::commands::admin::key_info::{
     ACCESS_KEY_INFO, KeyInfoArgs, ListKeysArgs, format_expiration,
 };
 use crate::commands::admin::policies::read_policy;
 use crate::commands::parse_duration;
 use crate::error::Error;
-use crate::s3_client::{S3Client, now};
 use crate::session::Session;
 
 /// Subcommands of `admin accesskey`.

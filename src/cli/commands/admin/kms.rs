@@ -4,9 +4,9 @@ use admin_types::batch::JobSummary;
 use admin_types::kms::{MasterKeyInfo, MasterKeyStatus};
 use clap::Subcommand;
 use http::Method;
+use s3_client::AdminRequest;
 use serde_json::json;
 
-use crate::admin::AdminRequest;
 use crate::commands::batch;
 use crate::error::Error;
 use crate::session::Session;

@@ -5,10 +5,10 @@ use std::time::Duration;
 use admin_types::node_ca::{CaState, NodeCaState, NodeCaStatus};
 use clap::Subcommand;
 use http::Method;
+use s3_client::AdminRequest;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
-use crate::admin::AdminRequest;
 use crate::error::Error;
 use crate::output::Output;
 use crate::session::Session;
@@ -101,9 +101,9 @@ async fn rotate(
 
 async fn read_status(alias: &str, session: &Session) -> Result<(NodeCaStatus, Value), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
-    AdminRequest::new(&client, Method::GET, "node-ca/status")
+    Ok(AdminRequest::new(&client, Method::GET, "node-ca/status")
         .read_document()
-        .await
+        .await?)
 }
 
 fn describe(ca: &CaState) -> String {

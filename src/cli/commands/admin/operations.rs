@@ -11,13 +11,12 @@ use admin_types::service::ServiceResponse;
 use auth::{SecretKey, decrypt_payload};
 use clap::{Args, ValueEnum};
 use http::Method;
+use s3_client::{AdminRequest, S3Client, encrypt_request, parse_document};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::update::{GateArgs, RolloutClient, check_success};
-use crate::admin::{AdminRequest, encrypt_request, parse_document};
 use crate::error::Error;
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 /// Delay between progress requests.

@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use admin_types::iam::{PolicyAttachmentRequest, PolicyAttachmentResponse, PolicyEntities};
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::AdminRequest;
 use serde_json::{Value, json};
 
-use crate::admin::AdminRequest;
 use crate::commands::admin::access::ValidateArgs;
 use crate::error::Error;
 use crate::session::Session;

@@ -5,13 +5,12 @@ use std::io::{Write, stderr, stdin};
 use admin_types::pools::{AbandonPreview, PoolRebalance, PoolStatus, RebalanceStatus};
 use clap::{Args, ValueEnum};
 use http::Method;
+use s3_client::{AdminRequest, S3Client, parse_document};
 use serde_json::{Value, json};
 
-use crate::admin::{AdminRequest, parse_document};
 use crate::commands::admin::operations::value_name;
 use crate::error::Error;
 use crate::output::format_size;
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 /// Arguments of `admin decommission`.

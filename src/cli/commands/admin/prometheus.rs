@@ -5,13 +5,12 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use http::{HeaderValue, Method};
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use s3_client::{ApiRequest, now};
 use serde_json::{Map, Value, json};
 
 use crate::commands::admin::operations::value_name;
 use crate::config::Alias;
 use crate::error::Error;
-use crate::request::ApiRequest;
-use crate::s3_client::now;
 use crate::session::Session;
 
 /// Lifetime of a token in a generated configuration. It is long so that it never needs renewal.

@@ -6,14 +6,13 @@ use admin_types::access_keys::ServiceAccountList;
 use admin_types::iam::RotateRootRequest;
 use clap::Subcommand;
 use http::Method;
+use s3_client::{AdminRequest, ApiRequest};
 use serde_json::json;
 
-use crate::admin::AdminRequest;
 use crate::commands::admin::users::generate_secret;
 use crate::config::{Alias, Config};
 use crate::error::Error;
 use crate::input;
-use crate::request::ApiRequest;
 use crate::session::Session;
 
 /// Subcommands of `admin root`.
@@ -168,8 +167,8 @@ async fn send_rotation(
     // If the first response was lost, the retry is rejected even though the rotation succeeded.
     match credentials_valid(session, name, new).await? {
         true => Ok(None),
-        false if error.is_retryable() => Err(error),
-        false => Ok(Some(error)),
+        false if error.is_retryable() => Err(error.into()),
+        false => Ok(Some(error.into())),
     }
 }
 
@@ -182,6 +181,6 @@ async fn credentials_valid(session: &Session, name: &str, alias: &Alias) -> Resu
         Err(error) if matches!(error.code(), "SignatureDoesNotMatch" | "InvalidAccessKeyId") => {
             Ok(false)
         }
-        Err(error) => Err(error),
+        Err(error) => Err(error.into()),
     }
 }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use admin_types::diagnostics::{HttpTrace, LogEntry, TraceEntry};
 use clap::{Args, Subcommand};
 use http::{Method, StatusCode};
+use s3_client::{AdminRequest, parse_document};
 use serde_json::{Value, json};
 
-use crate::admin::{AdminRequest, parse_document};
 use crate::commands::find;
 use crate::compare::glob_matches;
 use crate::error::Error;

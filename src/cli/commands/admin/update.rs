@@ -8,14 +8,13 @@ use std::time::{Duration, Instant};
 use admin_types::update::{NodeUpdateStatus, RolloutStatus, UpdateStatus};
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{AdminRequest, S3Client};
 use serde_json::Value;
 use terminal::Term;
 use tokio::time::{sleep, timeout};
 
-use crate::admin::AdminRequest;
 use crate::error::Error;
 use crate::output::{Output, format_size};
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -230,9 +229,11 @@ impl<'a> RolloutClient<'a> {
     }
 
     pub(super) async fn status(&self) -> Result<Document, Error> {
-        AdminRequest::new(&self.client, Method::GET, "update/status")
-            .read_document()
-            .await
+        Ok(
+            AdminRequest::new(&self.client, Method::GET, "update/status")
+                .read_document()
+                .await?,
+        )
     }
 
     async fn start(&self, request: AdminRequest<'_>, release: &ReleaseArgs) -> Result<(), Error> {

@@ -6,13 +6,12 @@ use admin_types::iam::{AddUserRequest, PolicyInfo, UserInfo};
 use auth::SecretKey;
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{AdminRequest, S3Client};
 use serde_json::{Value, json};
 
-use crate::admin::AdminRequest;
 use crate::commands::admin::{groups, key_info, keys};
 use crate::error::Error;
 use crate::input;
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 /// Subcommands of `admin user`.

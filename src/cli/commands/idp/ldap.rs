@@ -2,14 +2,13 @@
 
 use clap::Subcommand;
 use http::{HeaderValue, Method};
+use s3_client::{ApiRequest, S3Client, child_text};
 
 use crate::commands::admin::{keys, policies};
 use crate::commands::idp::providers::ProviderCommand;
 use crate::config::Alias;
 use crate::error::Error;
 use crate::input;
-use crate::request::{ApiRequest, child_text};
-use crate::s3_client::S3Client;
 use crate::session::Session;
 
 /// Subcommands of `idp ldap`.

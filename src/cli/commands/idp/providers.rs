@@ -3,9 +3,9 @@
 use admin_types::config::{IdpConfig, IdpSetting, IdpSummary};
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::AdminRequest;
 use serde_json::json;
 
-use crate::admin::AdminRequest;
 use crate::commands::admin::config::quote_settings;
 use crate::error::Error;
 use crate::session::Session;

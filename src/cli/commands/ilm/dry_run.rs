@@ -2,11 +2,11 @@
 
 use admin_types::lifecycle::DryRunReport;
 use http::Method;
+use s3_client::AdminRequest;
 use serde_json::{Value, json};
 
 use super::document::rules_to_xml;
 use super::table::format_table;
-use crate::admin::AdminRequest;
 use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;

@@ -1,9 +1,9 @@
 //! Formats lifecycle rules as a table.
 
+use s3_client::{array_items, str_field};
 use serde_json::Value;
 
 use super::flags::filter_conditions;
-use crate::admin::{array_items, str_field};
 use crate::output::format_size;
 
 /// The parts of a rule that are shown as actions: element, field and text. `{}` is the value.

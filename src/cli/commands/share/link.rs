@@ -7,9 +7,9 @@ use admin_types::links::{
 };
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::AdminRequest;
 use serde_json::json;
 
-use crate::admin::AdminRequest;
 use crate::commands::parse_duration;
 use crate::error::Error;
 use crate::session::Session;

@@ -8,10 +8,10 @@ use admin_types::speed_test::{
 };
 use clap::{Args, Subcommand};
 use http::Method;
+use s3_client::{AdminRequest, parse_document};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
-use crate::admin::{AdminRequest, parse_document};
 use crate::commands::find::parse_size;
 use crate::error::Error;
 use crate::output::format_size;

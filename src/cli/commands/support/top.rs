@@ -6,9 +6,9 @@ use std::time::Duration;
 use admin_types::diagnostics::LockEntry;
 use clap::Subcommand;
 use http::Method;
+use s3_client::{AdminRequest, parse_document};
 use serde_json::Value;
 
-use crate::admin::{AdminRequest, parse_document};
 use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;

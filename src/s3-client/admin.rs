@@ -7,22 +7,23 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use crate::client::S3Client;
 use crate::error::Error;
 use crate::json_lines::JsonLines;
 use crate::request::ApiRequest;
-use crate::s3_client::S3Client;
 
 /// Path prefix of API version 3, which all servers support.
 const ADMIN_API_PREFIX: &str = "minio/admin/v3/";
 
 /// Builder for an admin API request. Sending it fails if the alias has no credentials.
-pub(crate) struct AdminRequest<'a> {
+pub struct AdminRequest<'a> {
     client: &'a S3Client,
     request: ApiRequest,
 }
 
 impl<'a> AdminRequest<'a> {
-    pub(crate) fn new(client: &'a S3Client, method: Method, path: &str) -> Self {
+    /// Creates a request for `path`, which is relative to `/minio/admin/v3/`.
+    pub fn new(client: &'a S3Client, method: Method, path: &str) -> Self {
         Self {
             client,
             request: ApiRequest::service(method, &format!("{ADMIN_API_PREFIX}{path}")),
@@ -30,29 +31,30 @@ impl<'a> AdminRequest<'a> {
     }
 
     /// Creates a request to the KMS API.
-    pub(crate) fn kms(client: &'a S3Client, method: Method, path: &str) -> Self {
+    pub fn kms(client: &'a S3Client, method: Method, path: &str) -> Self {
         let request = ApiRequest::service(method, &format!("minio/kms/v1/{path}"));
         Self { client, request }
     }
 
-    pub(crate) fn query(mut self, name: &str, value: &str) -> Self {
+    /// Appends a query parameter.
+    pub fn query(mut self, name: &str, value: &str) -> Self {
         self.request = self.request.query(name, value);
         self
     }
 
     /// Sets an unencrypted JSON body.
-    pub(crate) fn json(mut self, document: &impl Serialize) -> Self {
+    pub fn json(mut self, document: &impl Serialize) -> Self {
         self.request = self.request.body(json!(document).to_string());
         self
     }
 
     /// Sets a JSON body, encrypted with the alias's secret key.
-    pub(crate) fn encrypted_json(self, document: &impl Serialize) -> Result<Self, Error> {
+    pub fn encrypted_json(self, document: &impl Serialize) -> Result<Self, Error> {
         self.encrypted_text(&json!(document).to_string())
     }
 
     /// Sets a text body, encrypted with the alias's secret key.
-    pub(crate) fn encrypted_text(mut self, text: &str) -> Result<Self, Error> {
+    pub fn encrypted_text(mut self, text: &str) -> Result<Self, Error> {
         let ciphertext = encrypt_request(self.client.require_secret()?, text.as_bytes())?;
         // Without this content type, servers treat the body as JSON.
         let content_type = http::HeaderValue::from_static("application/octet-stream");
@@ -64,13 +66,13 @@ impl<'a> AdminRequest<'a> {
     }
 
     /// Sets a body that is sent unmodified.
-    pub(crate) fn raw_body(mut self, bytes: Vec<u8>) -> Self {
+    pub fn raw_body(mut self, bytes: Vec<u8>) -> Self {
         self.request = self.request.body(bytes);
         self
     }
 
     /// Sends the request and returns the raw response body.
-    pub(crate) async fn read_bytes(self) -> Result<Bytes, Error> {
+    pub async fn read_bytes(self) -> Result<Bytes, Error> {
         self.client.require_secret()?;
         self.client
             .send(&self.request)
@@ -79,22 +81,20 @@ impl<'a> AdminRequest<'a> {
     }
 
     /// Sends the request and discards the response body.
-    pub(crate) async fn send(self) -> Result<(), Error> {
+    pub async fn send(self) -> Result<(), Error> {
         self.client.require_secret()?;
         self.client.send(&self.request).await.map(drop)
     }
 
     /// Sends the request and parses the JSON response.
-    pub(crate) async fn read_json<T: DeserializeOwned>(self) -> Result<T, Error> {
+    pub async fn read_json<T: DeserializeOwned>(self) -> Result<T, Error> {
         self.client.require_secret()?;
         let response = self.client.send(&self.request).await?;
         serde_json::from_slice(&response.body).map_err(|_| self.invalid_response())
     }
 
     /// Returns the parsed response, and the original for `--json` output.
-    pub(crate) async fn read_document<T: DeserializeOwned + Default>(
-        self,
-    ) -> Result<(T, Value), Error> {
+    pub async fn read_document<T: DeserializeOwned + Default>(self) -> Result<(T, Value), Error> {
         let invalid = self.invalid_response();
         let json = self.read_json().await?;
         Ok((
@@ -104,7 +104,7 @@ impl<'a> AdminRequest<'a> {
     }
 
     /// Like [`Self::read_json`], but returns `null` for the empty body that older servers send.
-    pub(crate) async fn read_optional_json(self) -> Result<Value, Error> {
+    pub async fn read_optional_json(self) -> Result<Value, Error> {
         self.client.require_secret()?;
         match &*self.client.send(&self.request).await?.body {
             [] => Ok(Value::Null),
@@ -113,7 +113,7 @@ impl<'a> AdminRequest<'a> {
     }
 
     /// Sends the request and streams the newline-delimited JSON response.
-    pub(crate) async fn stream_json(self) -> Result<JsonLines, Error> {
+    pub async fn stream_json(self) -> Result<JsonLines, Error> {
         self.client.require_secret()?;
         self.client.send_streaming(&self.request).await
     }
@@ -121,9 +121,7 @@ impl<'a> AdminRequest<'a> {
     /// Sends the request, then decrypts and parses the JSON response.
     ///
     /// Older servers send an empty body for some operations, which yields `T::default()`.
-    pub(crate) async fn read_encrypted_json<T: DeserializeOwned + Default>(
-        self,
-    ) -> Result<T, Error> {
+    pub async fn read_encrypted_json<T: DeserializeOwned + Default>(self) -> Result<T, Error> {
         let secret = self.client.require_secret()?;
         let response = self.client.send(&self.request).await?;
         if response.body.is_empty() {
@@ -135,7 +133,7 @@ impl<'a> AdminRequest<'a> {
     }
 
     /// Like [`Self::read_document`], for an encrypted response.
-    pub(crate) async fn read_encrypted_document<T: DeserializeOwned + Default>(
+    pub async fn read_encrypted_document<T: DeserializeOwned + Default>(
         self,
     ) -> Result<(T, Value), Error> {
         let invalid = self.invalid_response();
@@ -147,7 +145,7 @@ impl<'a> AdminRequest<'a> {
     }
 
     /// Sends the request and decrypts the text response.
-    pub(crate) async fn read_encrypted_text(self) -> Result<String, Error> {
+    pub async fn read_encrypted_text(self) -> Result<String, Error> {
         let secret = self.client.require_secret()?;
         let response = self.client.send(&self.request).await?;
         let plaintext =
@@ -162,7 +160,7 @@ impl<'a> AdminRequest<'a> {
 }
 
 /// Parses a response of `route`, or a line or entry of it.
-pub(crate) fn parse_document<T: DeserializeOwned + Default>(
+pub fn parse_document<T: DeserializeOwned + Default>(
     route: &str,
     json: &Value,
 ) -> Result<T, Error> {
@@ -171,19 +169,19 @@ pub(crate) fn parse_document<T: DeserializeOwned + Default>(
 }
 
 /// Encrypts an admin API payload with a key derived from `secret` and a random salt.
-pub(crate) fn encrypt_request(secret: &SecretKey, plaintext: &[u8]) -> Result<Vec<u8>, Error> {
+pub fn encrypt_request(secret: &SecretKey, plaintext: &[u8]) -> Result<Vec<u8>, Error> {
     let mut salt: Salt = [0; _];
-    getrandom::fill(&mut salt).map_err(|error| std::io::Error::other(error.to_string()))?;
+    getrandom::fill(&mut salt).map_err(|error| Error::Config(error.to_string()))?;
     let ciphertext = encrypt_payload(secret, &salt, plaintext);
-    ciphertext.ok_or_else(|| Error::Usage("not enough memory to encrypt the payload".to_owned()))
+    ciphertext.ok_or_else(|| Error::Config("not enough memory to encrypt the payload".to_owned()))
 }
 
 /// Returns a string field of a JSON object, or `""` if it is missing.
-pub(crate) fn str_field<'a>(value: &'a Value, name: &str) -> &'a str {
+pub fn str_field<'a>(value: &'a Value, name: &str) -> &'a str {
     value[name].as_str().unwrap_or_default()
 }
 
 /// Iterates over a JSON array. Any other value yields nothing, since servers omit empty arrays.
-pub(crate) fn array_items(value: &Value) -> impl Iterator<Item = &Value> {
+pub fn array_items(value: &Value) -> impl Iterator<Item = &Value> {
     value.as_array().into_iter().flatten()
 }

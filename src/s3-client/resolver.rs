@@ -10,10 +10,10 @@ use tokio::net::lookup_host;
 use tower::Service;
 
 /// A `HOST[:PORT]` and the address it resolves to.
-pub(crate) type HostOverride = (String, IpAddr);
+pub type HostOverride = (String, IpAddr);
 
 /// Parses `HOST[:PORT]=IP`.
-pub(crate) fn parse_override(text: &str) -> Result<HostOverride, String> {
+pub fn parse_override(text: &str) -> Result<HostOverride, String> {
     let parse = || {
         let (host, address) = text.split_once('=')?;
         Some((host.to_ascii_lowercase(), address.parse().ok()?))

@@ -20,24 +20,28 @@ use crate::rate_limit::RateLimiter;
 
 /// An unsigned request. The body is held in memory so that the request can be retried.
 #[derive(Clone)]
-pub(crate) struct ApiRequest {
-    pub(crate) method: Method,
-    pub(crate) bucket: String,
+pub struct ApiRequest {
+    /// The HTTP method.
+    pub method: Method,
+    /// The bucket, or `""` for a request to the service.
+    pub bucket: String,
     /// The object key or, if `bucket` is empty, a path below the server root.
-    pub(crate) key: String,
+    pub key: String,
     /// The percent-encoded query string.
-    pub(crate) query: String,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
+    pub query: String,
+    /// The headers, without those of the signature.
+    pub headers: HeaderMap,
+    /// The body.
+    pub body: Bytes,
     /// The payload hash to sign. If `None`, the SHA-256 of the body is computed when sending.
-    pub(crate) payload_hash: Option<PayloadHash>,
+    pub payload_hash: Option<PayloadHash>,
     /// Tracks the request body or, for GET, the response body.
-    pub(crate) progress: Option<ProgressBar>,
+    pub progress: Option<ProgressBar>,
 }
 
 impl ApiRequest {
     /// Creates a request for an object, or for the bucket if `key` is empty.
-    pub(crate) fn new(method: Method, bucket: &str, key: &str) -> Self {
+    pub fn new(method: Method, bucket: &str, key: &str) -> Self {
         Self {
             method,
             bucket: bucket.to_owned(),
@@ -51,12 +55,12 @@ impl ApiRequest {
     }
 
     /// Creates a request that does not address a bucket.
-    pub(crate) fn service(method: Method, path: &str) -> Self {
+    pub fn service(method: Method, path: &str) -> Self {
         Self::new(method, "", path)
     }
 
     /// Appends a query parameter, percent-encoding its name and value.
-    pub(crate) fn query(mut self, name: &str, value: &str) -> Self {
+    pub fn query(mut self, name: &str, value: &str) -> Self {
         if !self.query.is_empty() {
             self.query.push('&');
         }
@@ -67,19 +71,19 @@ impl ApiRequest {
     }
 
     /// Sets a header. Panics unless `name` is a valid lowercase header name.
-    pub(crate) fn header(mut self, name: &'static str, value: HeaderValue) -> Self {
+    pub fn header(mut self, name: &'static str, value: HeaderValue) -> Self {
         self.headers.insert(HeaderName::from_static(name), value);
         self
     }
 
     /// Adds headers.
-    pub(crate) fn headers(mut self, headers: &HeaderMap) -> Self {
+    pub fn headers(mut self, headers: &HeaderMap) -> Self {
         self.headers.extend(headers.clone());
         self
     }
 
     /// Asks to bypass GOVERNANCE retention, if `bypass` is set.
-    pub(crate) fn bypass_governance(self, bypass: bool) -> Self {
+    pub fn bypass_governance(self, bypass: bool) -> Self {
         let value = HeaderValue::from_static("true");
         match bypass {
             true => self.header("x-amz-bypass-governance-retention", value),
@@ -87,13 +91,14 @@ impl ApiRequest {
         }
     }
 
-    pub(crate) fn body(mut self, body: impl Into<Bytes>) -> Self {
+    /// Sets the body.
+    pub fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = body.into();
         self
     }
 
     /// Adds the `Content-MD5` header, which AWS requires for some operations.
-    pub(crate) fn with_content_md5(self) -> Self {
+    pub fn with_content_md5(self) -> Self {
         let md5 = STANDARD.encode(Md5::digest(&self.body));
         match HeaderValue::from_str(&md5) {
             Ok(md5) => self.header("content-md5", md5),
@@ -102,7 +107,7 @@ impl ApiRequest {
     }
 
     /// Returns the percent-encoded path. Slashes in the key are not encoded.
-    pub(crate) fn path(&self, with_bucket: bool) -> String {
+    pub fn path(&self, with_bucket: bool) -> String {
         let mut path = String::from("/");
         if with_bucket && !self.bucket.is_empty() {
             path.push_str(&url_encode(&self.bucket));
@@ -119,15 +124,18 @@ impl ApiRequest {
 }
 
 /// A fully buffered response.
-pub(crate) struct ApiResponse {
-    pub(crate) status: StatusCode,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
+pub struct ApiResponse {
+    /// The HTTP status.
+    pub status: StatusCode,
+    /// The headers.
+    pub headers: HeaderMap,
+    /// The body.
+    pub body: Bytes,
 }
 
 impl ApiResponse {
     /// Returns a header value, or `""` if it is missing or not ASCII.
-    pub(crate) fn header(&self, name: &str) -> &str {
+    pub fn header(&self, name: &str) -> &str {
         let value = self.headers.get(name);
         value
             .and_then(|value| value.to_str().ok())
@@ -135,7 +143,7 @@ impl ApiResponse {
     }
 
     /// Parses the body as an XML document with the given root element.
-    pub(crate) fn parse_xml(&self, root: &str) -> Result<Element, Error> {
+    pub fn parse_xml(&self, root: &str) -> Result<Element, Error> {
         Element::parse(&self.body, root, MAX_XML_LEN)
             .map_err(|_| Error::InvalidResponse(root.to_owned()))
     }
@@ -144,7 +152,7 @@ impl ApiResponse {
     ///
     /// A long-running operation such as CopyObject can fail after sending status 200, so the body
     /// of a 2xx response is checked too, except for GET and HEAD.
-    pub(crate) fn to_error(&self, method: &Method, resource: &str) -> Option<ApiError> {
+    pub fn to_error(&self, method: &Method, resource: &str) -> Option<ApiError> {
         if self.status.is_success() && matches!(*method, Method::GET | Method::HEAD) {
             return None;
         }
@@ -188,7 +196,7 @@ impl ApiResponse {
 const MAX_XML_LEN: usize = 16 << 20;
 
 /// Returns the text of the first child element called `name`, or `""` if there is none.
-pub(crate) fn child_text<'a>(parent: &'a Element, name: &str) -> &'a str {
+pub fn child_text<'a>(parent: &'a Element, name: &str) -> &'a str {
     let mut children = parent.children.iter();
     let child = children.find(|child| child.name == name);
     child

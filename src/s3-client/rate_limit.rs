@@ -11,7 +11,7 @@ const MAX_BURST: Duration = Duration::from_millis(50);
 
 /// A bandwidth limit shared by all of its clones.
 #[derive(Clone)]
-pub(crate) struct RateLimiter {
+pub struct RateLimiter {
     bytes_per_second: u64,
     /// The time up to which the bandwidth is already reserved.
     next_free: Arc<Mutex<Instant>>,
@@ -19,7 +19,7 @@ pub(crate) struct RateLimiter {
 
 impl RateLimiter {
     /// Creates a limiter, or returns `None` for 0, which means unlimited.
-    pub(crate) fn new(bytes_per_second: u64) -> Option<Self> {
+    pub fn new(bytes_per_second: u64) -> Option<Self> {
         let next_free = Arc::new(Mutex::new(Instant::now()));
         (bytes_per_second > 0).then_some(Self {
             bytes_per_second,
@@ -28,7 +28,7 @@ impl RateLimiter {
     }
 
     /// Reserves bandwidth for `len` bytes and returns a timer that expires when they may pass.
-    pub(crate) fn acquire(&self, len: usize) -> Sleep {
+    pub fn acquire(&self, len: usize) -> Sleep {
         let nanos = (len as u64).saturating_mul(1_000_000_000) / self.bytes_per_second;
         let mut next_free = self.next_free.lock();
         let idle = next_free.elapsed().saturating_sub(MAX_BURST);

@@ -5,14 +5,14 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use serde_json::Value;
 
+use crate::client::root_cause;
 use crate::error::Error;
-use crate::s3_client::root_cause;
 
 /// Maximum line length in bytes.
 const MAX_LINE_LEN: usize = 16 << 20;
 
 /// A response body with one JSON value per line.
-pub(crate) struct JsonLines {
+pub struct JsonLines {
     url: String,
     body: Incoming,
     buffer: BytesMut,
@@ -28,7 +28,7 @@ impl JsonLines {
     }
 
     /// Returns the next value, or `None` when the server ends the response.
-    pub(crate) async fn next(&mut self) -> Result<Option<Value>, Error> {
+    pub async fn next(&mut self) -> Result<Option<Value>, Error> {
         loop {
             while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
                 let line = self.buffer.split_to(end + 1);

@@ -19,7 +19,7 @@ use crate::error::Error;
 
 /// Whether server certificates are verified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum TlsVerification {
+pub enum TlsVerification {
     /// The certificate must match the host name and be trusted by the system or the user.
     Enabled,
     /// Any certificate is accepted.
@@ -27,7 +27,7 @@ pub(crate) enum TlsVerification {
 }
 
 /// Builds the TLS configuration. Certificates in `ca_dir` are trusted in addition to system roots.
-pub(crate) fn config(verification: TlsVerification, ca_dir: &Path) -> Result<ClientConfig, Error> {
+pub fn tls_config(verification: TlsVerification, ca_dir: &Path) -> Result<ClientConfig, Error> {
     let provider = Arc::new(default_provider());
     let verifier = match verification {
         TlsVerification::Enabled => {
@@ -60,17 +60,18 @@ pub struct CertVerifier {
 
 /// Loads all PEM certificates in a directory.
 fn load_certs(ca_dir: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let unreadable = |path: &Path, error: &dyn std::error::Error| {
+        let path = path.display();
+        Error::Config(format!(
+            "failed to read certificates from `{path}`: {error}"
+        ))
+    };
     let mut user_certs = Vec::new();
     for entry in fs::read_dir(ca_dir).into_iter().flatten() {
-        let path = entry.map_err(Error::file(ca_dir))?.path();
+        let path = entry.map_err(|error| unreadable(ca_dir, &error))?.path();
         let certificates = CertificateDer::pem_file_iter(&path);
         let certificates = certificates.and_then(Iterator::collect::<Result<Vec<_>, _>>);
-        user_certs.extend(certificates.map_err(|error| {
-            Error::Usage(format!(
-                "failed to read certificates from `{}`: {error}",
-                path.display()
-            ))
-        })?);
+        user_certs.extend(certificates.map_err(|error| unreadable(&path, &error))?);
     }
     Ok(user_certs)
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io::{Write, stderr};
-use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use auth::{AccessKey, PayloadHash, SecretKey, Signer};
@@ -17,19 +16,17 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
+use rustls::ClientConfig;
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 use types::Timestamp;
 
-use crate::config::Alias;
 use crate::error::{ApiError, Error};
 use crate::json_lines::JsonLines;
-use crate::location::RemotePath;
 use crate::rate_limit::RateLimiter;
 use crate::request::{ApiRequest, ApiResponse, ThrottledBody};
 use crate::resolver::{HostOverride, Resolver};
 use crate::sse::SseRules;
-use crate::tls::{self, TlsVerification};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long sent data may remain unacknowledged before the connection is dropped.
@@ -43,21 +40,46 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 const DEFAULT_REGION: &str = "us-east-1";
 const AWS_DOMAIN: &str = "amazonaws.com";
 
-/// Command-line options that apply to requests to every server.
+/// The address and credentials of a server.
 #[derive(Clone, Default)]
-pub(crate) struct TransportOptions {
-    pub(crate) sse: SseRules,
-    pub(crate) upload_limit: Option<RateLimiter>,
-    pub(crate) download_limit: Option<RateLimiter>,
-    pub(crate) host_overrides: Vec<HostOverride>,
+pub struct Endpoint {
+    /// The name in error messages, such as an alias.
+    pub name: String,
+    /// `http://HOST[:PORT]` or `https://HOST[:PORT]`.
+    pub url: String,
+    /// The access key, or `""` for anonymous requests.
+    pub access_key: String,
+    /// The secret key.
+    pub secret_key: String,
+    /// The token of temporary credentials, or `""`.
+    pub session_token: String,
+    /// The signing region. If it is `None` or wrong, the client learns it from an error response.
+    pub region: Option<String>,
+    /// Whether to address buckets as `BUCKET.HOST`. By default, only on AWS.
+    pub virtual_hosted: Option<bool>,
+}
+
+/// Options that apply to every request of a client.
+#[derive(Clone, Default)]
+pub struct TransportOptions {
+    /// The encryption of objects. Callers add these headers to the requests that need them.
+    pub sse: SseRules,
+    /// Limits the rate of request bodies.
+    pub upload_limit: Option<RateLimiter>,
+    /// Limits the rate of response bodies.
+    pub download_limit: Option<RateLimiter>,
+    /// Addresses to use instead of DNS.
+    pub host_overrides: Vec<HostOverride>,
     /// Sent with every request.
-    pub(crate) headers: HeaderMap,
+    pub headers: HeaderMap,
+    /// Whether each request is logged to standard error.
+    pub debug: bool,
 }
 
 type HttpClient = Client<HttpsConnector<HttpConnector<Resolver>>, ThrottledBody>;
 
 /// A client for the endpoint and credentials of one alias.
-pub(crate) struct S3Client {
+pub struct S3Client {
     alias: String,
     client: HttpClient,
     scheme: Scheme,
@@ -70,26 +92,23 @@ pub(crate) struct S3Client {
     signers: Mutex<BTreeMap<String, Signer>>,
     /// Discovered regions by bucket. The empty name holds the server's own region.
     regions: Mutex<BTreeMap<String, String>>,
-    debug: bool,
-    pub(crate) transport: TransportOptions,
+    /// The options that the client was created with.
+    pub transport: TransportOptions,
 }
 
 impl S3Client {
-    pub(crate) fn new(
-        name: &str,
-        alias: &Alias,
-        verification: TlsVerification,
-        ca_dir: &Path,
-        debug: bool,
+    /// Creates a client without connecting. `tls` is used if the URL starts with `https://`.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] if the URL or the access key is malformed.
+    pub fn new(
+        endpoint: &Endpoint,
+        tls: ClientConfig,
         transport: TransportOptions,
     ) -> Result<Self, Error> {
-        let invalid = |reason: &str| {
-            Error::Usage(format!(
-                "invalid alias `{name}`: {reason}. Update it with `alias set {name} URL KEY \
-                 SECRET`"
-            ))
-        };
-        let url: Uri = alias.url.parse().map_err(|_| invalid("malformed URL"))?;
+        let invalid = |reason: &str| Error::Config(reason.to_owned());
+        let url: Uri = endpoint.url.parse().map_err(|_| invalid("malformed URL"))?;
         let is_http = url.scheme() == Some(&Scheme::HTTP);
         let (Some(authority), true) = (
             url.authority(),
@@ -97,21 +116,12 @@ impl S3Client {
         ) else {
             return Err(invalid("the URL must start with http:// or https://"));
         };
-        if alias.api.eq_ignore_ascii_case("s3v2") {
-            return Err(invalid("Signature Version 2 is not supported"));
-        }
-        let credential = match alias.access_key.as_str() {
+        let credential = match endpoint.access_key.as_str() {
             "" => None,
             key => {
                 let key = AccessKey::parse(key).ok_or_else(|| invalid("malformed access key"))?;
-                Some((key, SecretKey::new(alias.secret_key.as_str())))
+                Some((key, SecretKey::new(endpoint.secret_key.as_str())))
             }
-        };
-        // Loading the system CA certificates is slow, and unnecessary for plain HTTP.
-        let verification = if is_http {
-            TlsVerification::Disabled
-        } else {
-            verification
         };
         let resolver = Resolver {
             overrides: transport.host_overrides.clone(),
@@ -119,34 +129,37 @@ impl S3Client {
                 .port_u16()
                 .unwrap_or(if is_http { 80 } else { 443 }),
         };
+        let region = endpoint.region.clone();
         Ok(Self {
-            alias: name.to_owned(),
-            client: http_client(verification, ca_dir, resolver)?,
+            alias: endpoint.name.clone(),
+            client: http_client(tls, resolver),
             scheme: url.scheme().cloned().unwrap_or(Scheme::HTTP),
             authority: authority.clone(),
             credential,
-            token: HeaderValue::from_str(&alias.session_token)
+            token: HeaderValue::from_str(&endpoint.session_token)
                 .ok()
                 .filter(|token| !token.is_empty()),
-            virtual_hosted: match alias.path.as_str() {
-                "on" => false,
-                "off" | "dns" => true,
-                _ => authority.host().ends_with(AWS_DOMAIN),
-            },
+            virtual_hosted: endpoint
+                .virtual_hosted
+                .unwrap_or_else(|| authority.host().ends_with(AWS_DOMAIN)),
             signers: Mutex::default(),
-            regions: Mutex::default(),
+            regions: Mutex::new(region.map(|it| (String::new(), it)).into_iter().collect()),
             transport,
-            debug,
         })
+    }
+
+    /// Returns the name of the endpoint.
+    pub fn name(&self) -> &str {
+        &self.alias
     }
 
     /// Returns the secret key, which also encrypts admin API payloads. Fails for an anonymous
     /// alias.
-    pub(crate) fn require_secret(&self) -> Result<&SecretKey, Error> {
+    pub fn require_secret(&self) -> Result<&SecretKey, Error> {
         let secret = self.credential.as_ref().map(|(_, secret)| secret);
         secret.ok_or_else(|| {
             let name = &self.alias;
-            Error::Usage(format!(
+            Error::Config(format!(
                 "this command requires credentials, but the alias `{name}` has none: run `alias \
                  set {name} URL KEY SECRET`"
             ))
@@ -154,17 +167,17 @@ impl S3Client {
     }
 
     /// Returns whether requests use HTTPS.
-    pub(crate) fn is_secure(&self) -> bool {
+    pub fn is_secure(&self) -> bool {
         self.scheme == Scheme::HTTPS
     }
 
     /// Returns the endpoint URL without a trailing slash.
-    pub(crate) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         format!("{}://{}", self.scheme, self.authority)
     }
 
     /// Returns the unsigned URL of a bucket or object.
-    pub(crate) fn object_url(&self, bucket: &str, key: &str) -> String {
+    pub fn object_url(&self, bucket: &str, key: &str) -> String {
         let request = ApiRequest::new(Method::GET, bucket, key);
         let (authority, path) = self.host_and_path(&request, &self.region(bucket));
         format!("{}://{authority}{path}", self.scheme)
@@ -172,7 +185,7 @@ impl S3Client {
 
     /// Chooses the region for a new bucket. With a regional AWS endpoint, later requests for the
     /// bucket go to the chosen region's endpoint.
-    pub(crate) fn select_region(&self, bucket: &str, requested: Option<&str>) -> String {
+    pub fn select_region(&self, bucket: &str, requested: Option<&str>) -> String {
         let endpoint_region = self.endpoint_region();
         let region = requested
             .or(endpoint_region)
@@ -187,7 +200,7 @@ impl S3Client {
     }
 
     /// Looks up the region of an existing bucket.
-    pub(crate) async fn find_region(&self, bucket: &str) -> Result<String, Error> {
+    pub async fn find_region(&self, bucket: &str) -> Result<String, Error> {
         let reported = match self.send(&ApiRequest::new(Method::HEAD, bucket, "")).await {
             Err(error) if error.code() == "Forbidden" => String::new(),
             head => head?.header("x-amz-bucket-region").to_owned(),
@@ -200,11 +213,7 @@ impl S3Client {
     }
 
     /// Returns a presigned URL for `request` that is valid for `lifetime`.
-    pub(crate) async fn presign(
-        &self,
-        request: &ApiRequest,
-        lifetime: Duration,
-    ) -> Result<String, Error> {
+    pub async fn presign(&self, request: &ApiRequest, lifetime: Duration) -> Result<String, Error> {
         // Look up the region now. A wrong one would go unnoticed until the URL is used.
         let region = self.find_region(&request.bucket).await?;
         let (authority, path) = self.host_and_path(request, &region);
@@ -228,7 +237,7 @@ impl S3Client {
 
     /// Sends a request, retrying transient failures with exponential backoff and switching region
     /// at most once. An error response becomes [`Error::Api`].
-    pub(crate) async fn send(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
+    pub async fn send(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
         let (mut attempts, mut backoff) = (1, INITIAL_BACKOFF);
         let mut redirected = false;
         loop {
@@ -265,7 +274,7 @@ impl S3Client {
     }
 
     /// Sends a request without retries, for health checks.
-    pub(crate) async fn send_once(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
+    pub async fn send_once(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
         let response = self
             .round_trip(request, &self.region(""))
             .await
@@ -277,7 +286,7 @@ impl S3Client {
     }
 
     /// Sends a request whose response is a stream of JSON lines.
-    pub(crate) async fn send_streaming(&self, request: &ApiRequest) -> Result<JsonLines, Error> {
+    pub async fn send_streaming(&self, request: &ApiRequest) -> Result<JsonLines, Error> {
         let mut redirected = false;
         loop {
             let region = self.region(&request.bucket);
@@ -366,7 +375,7 @@ impl S3Client {
             .map_err(|error| (unreachable(root_cause(&error)), false)),
             Err(error) => Err(error),
         };
-        if self.debug {
+        if self.transport.debug {
             let outcome = result.as_ref().map_or_else(
                 |(error, _)| error.to_string(),
                 |response| response.status.to_string(),
@@ -440,7 +449,7 @@ impl S3Client {
         ));
         *http_request.method_mut() = request.method.clone();
         *http_request.uri_mut() = target.parse().map_err(|_| {
-            Error::Usage(format!(
+            Error::Config(format!(
                 "cannot build a valid URL for `{}`",
                 self.resource_name(request)
             ))
@@ -453,11 +462,7 @@ impl S3Client {
     }
 
     /// Calls `sign` with the signer for `region`. Returns `None` for an anonymous alias.
-    pub(crate) fn sign_with<T>(
-        &self,
-        region: &str,
-        sign: impl FnOnce(&mut Signer) -> T,
-    ) -> Option<T> {
+    pub fn sign_with<T>(&self, region: &str, sign: impl FnOnce(&mut Signer) -> T) -> Option<T> {
         let (key, secret) = self.credential.as_ref()?;
         let mut signers = self.signers.lock();
         let signer = signers.entry(region.to_owned());
@@ -508,20 +513,13 @@ impl S3Client {
         } else {
             &request.key
         };
-        let remote = RemotePath {
-            alias: self.alias.clone(),
-            bucket: request.bucket.clone(),
-            key: key.to_owned(),
-        };
-        remote.to_string()
+        let parts = [self.alias.as_str(), &request.bucket, key];
+        let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+        parts.join("/")
     }
 }
 
-fn http_client(
-    verification: TlsVerification,
-    ca_dir: &Path,
-    resolver: Resolver,
-) -> Result<HttpClient, Error> {
+fn http_client(tls: ClientConfig, resolver: Resolver) -> HttpClient {
     let mut connector = HttpConnector::new_with_resolver(resolver);
     connector.enforce_http(false);
     connector.set_nodelay(true);
@@ -529,12 +527,12 @@ fn http_client(
     connector.set_keepalive(Some(TCP_USER_TIMEOUT / 4));
     connector.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT));
     let connector = HttpsConnectorBuilder::new()
-        .with_tls_config(tls::config(verification, ca_dir)?)
+        .with_tls_config(tls)
         .https_or_http()
         .enable_http1()
         .wrap_connector(connector);
     let mut builder = Client::builder(TokioExecutor::new());
-    Ok(builder.pool_timer(TokioTimer::new()).build(connector))
+    builder.pool_timer(TokioTimer::new()).build(connector)
 }
 
 async fn read_response(
@@ -578,7 +576,7 @@ pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
 }
 
 /// Returns the current wall-clock time.
-pub(crate) fn now() -> Timestamp {
+pub fn now() -> Timestamp {
     let since_epoch = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
@@ -587,26 +585,28 @@ pub(crate) fn now() -> Timestamp {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
+    use crate::tls::{TlsVerification, tls_config};
 
     fn server(url: &str, path: &str) -> Result<S3Client, Error> {
-        let mut alias = Alias::new(url, "key", "secret");
-        path.clone_into(&mut alias.path);
-        S3Client::new(
-            "a",
-            &alias,
-            TlsVerification::Disabled,
-            Path::new("/nowhere"),
-            false,
-            TransportOptions::default(),
-        )
+        let endpoint = Endpoint {
+            url: url.to_owned(),
+            virtual_hosted: (path != "auto").then_some(path == "off"),
+            ..Endpoint::default()
+        };
+        let tls = tls_config(TlsVerification::Disabled, Path::new("/nowhere"))?;
+        S3Client::new(&endpoint, tls, TransportOptions::default())
     }
 
     #[test]
-    fn invalid_url_error_suggests_alias_set() {
+    fn rejects_invalid_urls() {
         for url in ["", "host:9000", "ftp://h", "http://"] {
-            let message = server(url, "auto").err().unwrap().to_string();
-            assert!(message.contains("alias set a URL"), "{url}: {message}");
+            assert!(
+                matches!(server(url, "auto"), Err(Error::Config(_))),
+                "{url}"
+            );
         }
     }
 

@@ -1,0 +1,125 @@
+//! The errors of requests.
+
+use std::{fmt, io};
+
+/// A failed request. Every variant displays as a single line.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The request cannot be made as given. The message explains what to change.
+    #[error("{0}")]
+    Config(String),
+    /// The connection failed, was interrupted or timed out.
+    #[error("{url} cannot be reached: {reason}")]
+    Unreachable {
+        /// The server URL.
+        url: String,
+        /// The root cause.
+        reason: String,
+    },
+    /// The server returned an error response.
+    #[error("{0}")]
+    Api(Box<ApiError>),
+    /// The transferred data does not match its checksum.
+    #[error("`{0}`: checksum mismatch; if a retry also fails, the source is corrupt")]
+    ChecksumMismatch(String),
+    /// The response is malformed or of an unexpected type.
+    #[error("`{0}`: invalid response from the server")]
+    InvalidResponse(String),
+    /// The data to be sent or compared could not be read.
+    #[error("failed to read the data: {0}")]
+    Source(io::Error),
+}
+
+/// An error response from the S3 or admin API.
+#[derive(Debug, Default, Clone)]
+pub struct ApiError {
+    /// The target of the request, as `alias/bucket/key`.
+    pub resource: String,
+    /// The HTTP status.
+    pub status: u16,
+    /// The S3 error code.
+    pub code: String,
+    /// The server's explanation.
+    pub message: String,
+    /// The region that the request should have been signed for.
+    pub region: Option<String>,
+}
+
+impl fmt::Display for ApiError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let message = self.message.trim_end_matches('.');
+        write!(f, "`{}`: {message} ({})", self.resource, self.code)
+    }
+}
+
+impl ApiError {
+    /// Returns whether the error is likely to be transient.
+    pub fn is_retryable(&self) -> bool {
+        // AWS can return the first two codes with status 200, for CopyObject and
+        // CompleteMultipartUpload.
+        matches!(
+            self.code.as_str(),
+            "InternalError" | "SlowDown" | "RequestTimeout"
+        ) || matches!(self.status, 500 | 502 | 503 | 504)
+    }
+}
+
+impl Error {
+    /// Returns the S3 error code, or `""` if this is not an error response.
+    pub fn code(&self) -> &str {
+        match self {
+            Self::Api(api_error) => &api_error.code,
+            _ => "",
+        }
+    }
+
+    /// Returns the HTTP status of an error response.
+    pub fn status(&self) -> Option<u16> {
+        match self {
+            Self::Api(api_error) => Some(api_error.status),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the resource does not exist.
+    pub fn is_not_found(&self) -> bool {
+        self.status() == Some(404)
+    }
+
+    /// Returns whether the error is likely to be transient.
+    pub fn is_retryable(&self) -> bool {
+        match self {
+            Self::Api(api_error) => api_error.is_retryable(),
+            _ => matches!(self, Self::Unreachable { .. } | Self::Source(_)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn api_error(code: &str, status: u16) -> Error {
+        Error::Api(Box::new(ApiError {
+            status,
+            code: code.to_owned(),
+            ..ApiError::default()
+        }))
+    }
+
+    #[test]
+    fn only_transient_errors_are_retryable() {
+        for (status, retryable) in [
+            (400, false),
+            (403, false),
+            (404, false),
+            (500, true),
+            (503, true),
+        ] {
+            assert_eq!(api_error("X", status).is_retryable(), retryable, "{status}");
+        }
+        assert!(api_error("InternalError", 200).is_retryable());
+        assert!(api_error("NoSuchKey", 404).is_not_found());
+        assert!(!api_error("AccessDenied", 403).is_not_found());
+    }
+}
