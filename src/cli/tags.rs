@@ -1,6 +1,5 @@
 //! Tags of buckets and objects.
 
-use auth::url_encode;
 use http::{HeaderValue, Method};
 use s3_client::{ApiRequest, S3Client};
 use s3_types::{TagSet, TagTarget, parse_tagging};
@@ -47,12 +46,8 @@ pub(crate) fn parse(text: &str, target: TagTarget) -> Result<TagSet, Error> {
 
 /// Encodes tags as an `x-amz-tagging` header value.
 pub(crate) fn header(tags: &TagSet) -> Result<HeaderValue, Error> {
-    let pairs = tags.pairs().iter();
-    let pairs: Vec<String> = pairs
-        .map(|(name, value)| format!("{}={}", url_encode(name), url_encode(value)))
-        .collect();
-    let text = pairs.join("&");
-    HeaderValue::from_str(&text).map_err(|_| Error::InvalidResponse(text))
+    let pairs = tags.pairs().iter().map(|(name, value)| (name, value));
+    Ok(s3_client::tagging_header(pairs)?)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use indicatif::ProgressBar;
-use s3_client::{ApiRequest, S3Client, child_text};
+use s3_client::{ApiRequest, S3Client, child_text, decode_metadata, is_metadata_header};
 use s3_types::{
     Checksum, ChecksumAlgorithm, ChecksumType, Document, ObjectChecksum, combine_crcs,
     composite_checksum,
@@ -389,34 +389,6 @@ pub(crate) fn metadata_headers(headers: &HeaderMap) -> HeaderMap {
     headers
         .map(|(name, value)| (name.clone(), decode_metadata(name.as_str(), value)))
         .collect()
-}
-
-/// Returns a header's value with the RFC 2047 encoding of user metadata removed, because MinIO
-/// would store the encoded text.
-pub(crate) fn decode_metadata(name: &str, value: &HeaderValue) -> HeaderValue {
-    let text = value
-        .to_str()
-        .ok()
-        .filter(|_| name.starts_with("x-amz-meta-"));
-    let decoded = text.and_then(s3_types::decode_metadata_value);
-    // HTTP would drop leading and trailing spaces.
-    let decoded = decoded.filter(|text| text.trim() == text);
-    decoded
-        .and_then(|text| text.parse().ok())
-        .unwrap_or_else(|| value.clone())
-}
-
-/// Returns whether a header is object metadata, as opposed to a property of the response.
-pub(crate) fn is_metadata_header(name: &str) -> bool {
-    const STANDARD_HEADERS: [&str; 6] = [
-        "cache-control",
-        "content-disposition",
-        "content-encoding",
-        "content-language",
-        "content-type",
-        "expires",
-    ];
-    STANDARD_HEADERS.contains(&name) || name.starts_with("x-amz-meta-")
 }
 
 /// Parses `--attr` (`name=value;name=value`). Non-standard names become user metadata.

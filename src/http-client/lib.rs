@@ -36,7 +36,7 @@ use reqwest::redirect::Policy;
 use rustls::ClientConfig;
 use tokio::time::timeout;
 
-pub use self::link_local::{connect, is_link_local_endpoint};
+pub use self::link_local::{connect, is_link_local_endpoint, resolve};
 
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long a download may stall.

@@ -43,7 +43,12 @@ pub(crate) fn blocked_error() -> io::Error {
     io::Error::other("the host has no address that is allowed (link-local addresses are blocked)")
 }
 
-async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+/// Returns the addresses of a host that are not link-local.
+///
+/// # Errors
+///
+/// Fails if the host cannot be resolved, or has only link-local addresses.
+pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut addresses: Vec<_> = lookup_host((host, port)).await?.collect();
     addresses.retain(|address| !is_link_local(address.ip()));
     match addresses.is_empty() {

@@ -6,10 +6,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use auth::{AccessKey, PayloadHash, SecretKey, Signer};
 use bytes::{Bytes, BytesMut};
+use futures_util::{StreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, USER_AGENT};
+use http::response::Parts;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
-use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
@@ -21,10 +22,11 @@ use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 use types::Timestamp;
 
+use crate::body::{ByteStream, RequestBody, response_stream};
 use crate::error::{ApiError, Error};
 use crate::json_lines::JsonLines;
 use crate::rate_limit::RateLimiter;
-use crate::request::{ApiRequest, ApiResponse, ThrottledBody};
+use crate::request::{ApiRequest, ApiResponse, MAX_XML_LEN};
 use crate::resolver::{HostOverride, Resolver};
 use crate::sse::SseRules;
 
@@ -74,9 +76,34 @@ pub struct TransportOptions {
     pub headers: HeaderMap,
     /// Whether each request is logged to standard error.
     pub debug: bool,
+    /// Whether link-local addresses, where cloud metadata services listen, are refused.
+    pub block_link_local: bool,
+    /// How long a request may go without sending or receiving a byte. Waits for the caller's
+    /// stream and for a rate limit do not count.
+    pub idle_timeout: Option<Duration>,
+    /// The number of attempts after transient errors. The default is 6.
+    pub max_attempts: Option<u32>,
 }
 
-type HttpClient = Client<HttpsConnector<HttpConnector<Resolver>>, ThrottledBody>;
+/// A response whose body has not been read yet.
+pub struct Download {
+    /// The response headers.
+    pub headers: HeaderMap,
+    /// The response body.
+    pub body: ByteStream,
+}
+
+/// How the body of a successful response is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Read {
+    Buffered,
+    Streamed,
+}
+
+/// A response, and its body if that is streamed.
+type Reply = (ApiResponse, Option<ByteStream>);
+
+type HttpClient = Client<HttpsConnector<HttpConnector<Resolver>>, RequestBody>;
 
 /// A client for the endpoint and credentials of one alias.
 pub struct S3Client {
@@ -123,7 +150,12 @@ impl S3Client {
                 Some((key, SecretKey::new(endpoint.secret_key.as_str())))
             }
         };
+        // Literal addresses bypass the resolver.
+        if transport.block_link_local && http_client::is_link_local_endpoint(&endpoint.url) {
+            return Err(invalid("link-local addresses are blocked"));
+        }
         let resolver = Resolver {
+            block_link_local: transport.block_link_local,
             overrides: transport.host_overrides.clone(),
             port: authority
                 .port_u16()
@@ -132,7 +164,7 @@ impl S3Client {
         let region = endpoint.region.clone();
         Ok(Self {
             alias: endpoint.name.clone(),
-            client: http_client(tls, resolver),
+            client: connection_pool(tls, resolver),
             scheme: url.scheme().cloned().unwrap_or(Scheme::HTTP),
             authority: authority.clone(),
             credential,
@@ -238,14 +270,95 @@ impl S3Client {
     /// Sends a request, retrying transient failures with exponential backoff and switching region
     /// at most once. An error response becomes [`Error::Api`].
     pub async fn send(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
+        let (response, _) = self.send_with_retries(request, Read::Buffered).await?;
+        Ok(response)
+    }
+
+    /// Sends a GET request and streams the response body. Retries until the headers arrive.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::send`]. The stream fails if the body is cut short or stalls.
+    pub async fn open(&self, request: &ApiRequest) -> Result<Download, Error> {
+        let (response, body) = self.send_with_retries(request, Read::Streamed).await?;
+        Ok(Download {
+            headers: response.headers,
+            body: body.unwrap_or_else(|| stream::empty().boxed()),
+        })
+    }
+
+    /// Makes one attempt to send `request` with a body of `len` bytes, which the signature does
+    /// not cover.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Source`] if `body` fails or has another length. The server then receives an
+    /// incomplete request.
+    pub async fn send_stream(
+        &self,
+        request: &ApiRequest,
+        len: u64,
+        body: ByteStream,
+    ) -> Result<ApiResponse, Error> {
+        let mut request = request.clone();
+        request.payload_hash = Some(PayloadHash::Unsigned);
+        request.response_len_max = MAX_XML_LEN;
+        let body = RequestBody::streamed(len, body, self.transport.upload_limit.clone());
+        let region = self.region(&request.bucket);
+        let exchange = self.exchange(&request, &region, body, Read::Buffered);
+        let (response, _) = exchange.await.map_err(|(error, _)| error)?;
+        let Some(failure) = response.to_error(&request.method, &self.resource_name(&request))
+        else {
+            return Ok(response);
+        };
+        match self.corrected_region(&failure, &region).await {
+            Some(other) => {
+                let reason = format!("the bucket is in the region {other}");
+                self.regions.lock().insert(request.bucket, other);
+                Err(self.unreachable(reason))
+            }
+            None => Err(Error::Api(Box::new(failure))),
+        }
+    }
+
+    /// Calls `attempt` until it succeeds, fails permanently or has used up the attempts.
+    ///
+    /// # Errors
+    ///
+    /// The error of the last attempt.
+    pub async fn retry<T, F>(&self, mut attempt: impl FnMut() -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let mut backoff = INITIAL_BACKOFF;
+        for _ in 1..self.max_attempts() {
+            match attempt().await {
+                Err(error) if error.is_retryable() => {}
+                result => return result,
+            }
+            backoff = self.back_off(backoff).await;
+        }
+        attempt().await
+    }
+
+    fn max_attempts(&self) -> u32 {
+        self.transport.max_attempts.unwrap_or(MAX_ATTEMPTS)
+    }
+
+    fn unreachable(&self, reason: String) -> Error {
+        let url = self.url();
+        Error::Unreachable { url, reason }
+    }
+
+    async fn send_with_retries(&self, request: &ApiRequest, read: Read) -> Result<Reply, Error> {
         let (mut attempts, mut backoff) = (1, INITIAL_BACKOFF);
         let mut redirected = false;
         loop {
             let region = self.region(&request.bucket);
-            let failure = match self.round_trip(request, &region).await {
-                Ok(response) => {
+            let failure = match self.round_trip(request, &region, read).await {
+                Ok((response, body)) => {
                     match response.to_error(&request.method, &self.resource_name(request)) {
-                        None => return Ok(response),
+                        None => return Ok((response, body)),
                         Some(api_error) => api_error,
                     }
                 }
@@ -253,7 +366,7 @@ impl S3Client {
                     // A failure to connect is unlikely to clear up soon, and POST is not
                     // idempotent.
                     let retryable = request.method != Method::POST && !error.1;
-                    if !retryable || attempts == MAX_ATTEMPTS {
+                    if !retryable || attempts >= self.max_attempts() {
                         return Err(error.0);
                     }
                     (attempts, backoff) = (attempts + 1, self.back_off(backoff).await);
@@ -266,7 +379,7 @@ impl S3Client {
                 continue;
             }
             let failure = Error::Api(Box::new(failure));
-            if !failure.is_retryable() || attempts == MAX_ATTEMPTS {
+            if !failure.is_retryable() || attempts >= self.max_attempts() {
                 return Err(failure);
             }
             (attempts, backoff) = (attempts + 1, self.back_off(backoff).await);
@@ -275,8 +388,8 @@ impl S3Client {
 
     /// Sends a request without retries, for health checks.
     pub async fn send_once(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
-        let response = self
-            .round_trip(request, &self.region(""))
+        let (response, _) = self
+            .round_trip(request, &self.region(""), Read::Buffered)
             .await
             .map_err(|(error, _)| error)?;
         match response.to_error(&request.method, &self.resource_name(request)) {
@@ -290,25 +403,13 @@ impl S3Client {
         let mut redirected = false;
         loop {
             let region = self.region(&request.bucket);
-            let unreachable = |error: &dyn std::error::Error| Error::Unreachable {
-                url: self.url(),
-                reason: root_cause(error),
-            };
-            let http_response = self
-                .client
-                .request(self.build_request(request, &region)?)
-                .await;
-            let http_response = http_response.map_err(|error| unreachable(&error))?;
-            if http_response.status().is_success() {
-                return Ok(JsonLines::new(self.url(), http_response.into_body()));
+            let http_response = self.start(request, &region, self.body_of(request)).await;
+            let (head, incoming) = http_response.map_err(|(error, _)| error)?.into_parts();
+            if head.status.is_success() {
+                return Ok(JsonLines::new(self.url(), incoming));
             }
-            let response = read_response(
-                http_response,
-                request,
-                self.transport.download_limit.as_ref(),
-            )
-            .await;
-            let response = response.map_err(|error| unreachable(&error))?;
+            let response = self.read_response(head, incoming, request).await;
+            let response = response.map_err(|(error, _)| error)?;
             let api_error = response.to_error(&request.method, &self.resource_name(request));
             let api_error = api_error.unwrap_or_default();
             match self.corrected_region(&api_error, &region).await {
@@ -333,8 +434,12 @@ impl S3Client {
             (Some(other), _) => other.clone(),
             // Admin API and HEAD errors omit the region, so get it from a ListBuckets error.
             (None, "AuthorizationHeaderMalformed" | "BadRequest") => {
-                let response = self
-                    .round_trip(&ApiRequest::service(Method::GET, ""), region)
+                let (response, _) = self
+                    .round_trip(
+                        &ApiRequest::service(Method::GET, ""),
+                        region,
+                        Read::Buffered,
+                    )
                     .await
                     .ok()?;
                 response.to_error(&Method::GET, "")?.region?
@@ -350,48 +455,17 @@ impl S3Client {
         &self,
         request: &ApiRequest,
         region: &str,
-    ) -> Result<ApiResponse, (Error, bool)> {
-        let http_request = self
-            .build_request(request, region)
-            .map_err(|error| (error, true))?;
-        let unreachable = |reason: String| Error::Unreachable {
-            url: self.url(),
-            reason,
-        };
+        read: Read,
+    ) -> Result<Reply, (Error, bool)> {
         let start_position = request
             .progress
             .as_ref()
             .map(indicatif::ProgressBar::position);
-        let http_response = self.client.request(http_request).await;
-        let http_response =
-            http_response.map_err(|error| (unreachable(root_cause(&error)), error.is_connect()));
-        let result = match http_response {
-            Ok(http_response) => read_response(
-                http_response,
-                request,
-                self.transport.download_limit.as_ref(),
-            )
-            .await
-            .map_err(|error| (unreachable(root_cause(&error)), false)),
-            Err(error) => Err(error),
-        };
-        if self.transport.debug {
-            let outcome = result.as_ref().map_or_else(
-                |(error, _)| error.to_string(),
-                |response| response.status.to_string(),
-            );
-            let path = request.path(true);
-            // A failure to print cannot be reported.
-            let _ = writeln!(
-                stderr(),
-                "{} {path}?{}: {outcome}",
-                request.method,
-                request.query
-            );
-        }
+        let body = self.body_of(request);
+        let result = self.exchange(request, region, body, read).await;
         let failed = result
             .as_ref()
-            .map_or(true, |response| !response.status.is_success());
+            .map_or(true, |(response, _)| !response.status.is_success());
         if let (true, Some(progress), Some(start_position)) =
             (failed, &request.progress, start_position)
         {
@@ -407,11 +481,105 @@ impl S3Client {
         result
     }
 
+    fn body_of(&self, request: &ApiRequest) -> RequestBody {
+        RequestBody::buffered(request, self.transport.upload_limit.clone())
+    }
+
+    /// Sends `request` with `body`, and reads the response. An error response is always buffered.
+    async fn exchange(
+        &self,
+        request: &ApiRequest,
+        region: &str,
+        body: RequestBody,
+        read: Read,
+    ) -> Result<Reply, (Error, bool)> {
+        let exchange = async {
+            let (head, incoming) = self.start(request, region, body).await?.into_parts();
+            if read == Read::Buffered || !head.status.is_success() {
+                return Ok((self.read_response(head, incoming, request).await?, None));
+            }
+            let response = ApiResponse {
+                status: head.status,
+                headers: head.headers,
+                body: Bytes::new(),
+            };
+            Ok((response, Some(response_stream(incoming, &self.transport))))
+        };
+        let result: Result<Reply, (Error, bool)> = exchange.await;
+        if self.transport.debug {
+            let outcome = result.as_ref().map_or_else(
+                |(error, _)| error.to_string(),
+                |(response, _)| response.status.to_string(),
+            );
+            let (method, path, query) = (&request.method, request.path(true), &request.query);
+            // A failure to print cannot be reported.
+            let _ = writeln!(stderr(), "{method} {path}?{query}: {outcome}");
+        }
+        result
+    }
+
+    /// Sends the request and waits for the headers of the response.
+    async fn start(
+        &self,
+        request: &ApiRequest,
+        region: &str,
+        body: RequestBody,
+    ) -> Result<Response<Incoming>, (Error, bool)> {
+        let activity = body.activity();
+        let http_request = self.build_request(request, region, body);
+        let response = self.client.request(http_request.map_err(|it| (it, true))?);
+        let response = tokio::select! {
+            biased;
+            response = response => response,
+            error = activity.stalled(self.transport.idle_timeout) => {
+                return Err((self.unreachable(error.to_string()), false));
+            }
+        };
+        response.map_err(|error| match activity.take_source_error() {
+            Some(error) => (Error::Source(error), false),
+            None => (self.unreachable(root_cause(&error)), error.is_connect()),
+        })
+    }
+
+    async fn read_response(
+        &self,
+        head: Parts,
+        incoming: Incoming,
+        request: &ApiRequest,
+    ) -> Result<ApiResponse, (Error, bool)> {
+        let is_success = head.status.is_success();
+        let len_max = match is_success {
+            true => request.response_len_max,
+            false => MAX_XML_LEN,
+        };
+        let expected = usize::try_from(incoming.size_hint().lower()).unwrap_or(0);
+        let mut body = BytesMut::with_capacity(expected.min(MAX_BODY_PREALLOC).min(len_max));
+        let progress = request.progress.as_ref();
+        let progress = progress.filter(|_| request.method == Method::GET && is_success);
+        let mut chunks = response_stream(incoming, &self.transport);
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|error| (self.unreachable(error.to_string()), false))?;
+            if body.len() + chunk.len() > len_max {
+                return Err((Error::InvalidResponse(self.resource_name(request)), true));
+            }
+            if let Some(progress) = progress {
+                progress.inc(chunk.len() as u64);
+            }
+            body.extend_from_slice(&chunk);
+        }
+        Ok(ApiResponse {
+            status: head.status,
+            headers: head.headers,
+            body: Bytes::from(body),
+        })
+    }
+
     fn build_request(
         &self,
         request: &ApiRequest,
         region: &str,
-    ) -> Result<Request<ThrottledBody>, Error> {
+        body: RequestBody,
+    ) -> Result<Request<RequestBody>, Error> {
         let (authority, path) = self.host_and_path(request, region);
         let mut headers = self.transport.headers.clone();
         headers.extend(request.headers.clone());
@@ -434,7 +602,7 @@ impl S3Client {
             USER_AGENT,
             HeaderValue::from_static(concat!("sarsen/", env!("CARGO_PKG_VERSION"))),
         );
-        if request.body.is_empty() && matches!(request.method, Method::PUT | Method::POST) {
+        if body.is_end_stream() && matches!(request.method, Method::PUT | Method::POST) {
             // hyper would omit the header, and AWS would respond with 411 Length Required.
             headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
@@ -443,10 +611,7 @@ impl S3Client {
             target.push('?');
             target.push_str(&request.query);
         }
-        let mut http_request = Request::new(ThrottledBody::new(
-            request,
-            self.transport.upload_limit.clone(),
-        ));
+        let mut http_request = Request::new(body);
         *http_request.method_mut() = request.method.clone();
         *http_request.uri_mut() = target.parse().map_err(|_| {
             Error::Config(format!(
@@ -507,7 +672,7 @@ impl S3Client {
     }
 
     /// Returns the target of a request as `alias/bucket/key`, for error messages.
-    fn resource_name(&self, request: &ApiRequest) -> String {
+    pub(crate) fn resource_name(&self, request: &ApiRequest) -> String {
         let key = if request.bucket.is_empty() {
             ""
         } else {
@@ -519,7 +684,7 @@ impl S3Client {
     }
 }
 
-fn http_client(tls: ClientConfig, resolver: Resolver) -> HttpClient {
+fn connection_pool(tls: ClientConfig, resolver: Resolver) -> HttpClient {
     let mut connector = HttpConnector::new_with_resolver(resolver);
     connector.enforce_http(false);
     connector.set_nodelay(true);
@@ -533,37 +698,6 @@ fn http_client(tls: ClientConfig, resolver: Resolver) -> HttpClient {
         .wrap_connector(connector);
     let mut builder = Client::builder(TokioExecutor::new());
     builder.pool_timer(TokioTimer::new()).build(connector)
-}
-
-async fn read_response(
-    http_response: Response<Incoming>,
-    request: &ApiRequest,
-    limiter: Option<&RateLimiter>,
-) -> Result<ApiResponse, hyper::Error> {
-    let (head, mut incoming) = http_response.into_parts();
-    let expected = usize::try_from(incoming.size_hint().lower()).unwrap_or(0);
-    let mut body = BytesMut::with_capacity(expected.min(MAX_BODY_PREALLOC));
-    let progress = request
-        .progress
-        .as_ref()
-        .filter(|_| request.method == Method::GET && head.status.is_success());
-    while let Some(frame) = incoming.frame().await {
-        let Ok(data) = frame?.into_data() else {
-            continue;
-        };
-        if let Some(limiter) = limiter {
-            limiter.acquire(data.len()).await;
-        }
-        if let Some(progress) = progress {
-            progress.inc(data.len() as u64);
-        }
-        body.extend_from_slice(&data);
-    }
-    Ok(ApiResponse {
-        status: head.status,
-        headers: head.headers,
-        body: Bytes::from(body),
-    })
 }
 
 /// Returns the message of the innermost error in a source chain.
@@ -627,7 +761,8 @@ mod tests {
     #[test]
     fn empty_put_sends_content_length() {
         let client = server("http://h:1", "auto").ok().unwrap();
-        let request = client.build_request(&ApiRequest::new(Method::PUT, "b", "k"), DEFAULT_REGION);
+        let request = ApiRequest::new(Method::PUT, "b", "k");
+        let request = client.build_request(&request, DEFAULT_REGION, client.body_of(&request));
         assert_eq!(request.unwrap().headers()[CONTENT_LENGTH], "0");
     }
 

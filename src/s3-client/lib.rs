@@ -5,23 +5,38 @@
 //!
 //! - The crate uses only public HTTP APIs, and does not depend on server internals.
 //! - Paths are never normalized: `.`, `..` and `//` are valid in object keys.
+//! - Listings and transfers of versions use constant memory.
 
 mod admin;
+mod body;
 mod client;
 mod error;
 mod json_lines;
+mod listing;
 mod rate_limit;
+mod read;
 mod request;
 mod resolver;
 mod sse;
+#[cfg(test)]
+mod tests;
 mod tls;
+mod version;
+mod write;
 
 pub use admin::{AdminRequest, array_items, encrypt_request, parse_document, str_field};
-pub use client::{Endpoint, S3Client, TransportOptions, now};
+pub use body::ByteStream;
+pub use client::{Download, Endpoint, S3Client, TransportOptions, now};
 pub use error::{ApiError, Error};
 pub use json_lines::JsonLines;
+pub use listing::{ListedVersion, VersionLister};
 pub use rate_limit::RateLimiter;
 pub use request::{ApiRequest, ApiResponse, child_text};
 pub use resolver::{HostOverride, parse_override};
 pub use sse::{SseMode, SseRules};
 pub use tls::{CertVerifier, TlsVerification, tls_config};
+pub use version::{
+    ChangeTimes, ForeignPart, ForeignVersion, NULL_VERSION, RemoteKey, VersionAttributes,
+    VersionEncryption, decode_metadata, is_metadata_header, tagging_header,
+};
+pub use write::ReadRange;

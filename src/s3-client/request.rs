@@ -1,22 +1,16 @@
 //! HTTP request and response types.
 
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
-
 use admin_types::error::ErrorResponse;
 use auth::{PayloadHash, url_encode};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
-use hyper::body::{Body, Frame, SizeHint};
 use indicatif::ProgressBar;
 use md5::{Digest, Md5};
 use s3_types::Element;
-use tokio::time::Sleep;
 
 use crate::error::{ApiError, Error};
-use crate::rate_limit::RateLimiter;
 
 /// An unsigned request. The body is held in memory so that the request can be retried.
 #[derive(Clone)]
@@ -37,6 +31,8 @@ pub struct ApiRequest {
     pub payload_hash: Option<PayloadHash>,
     /// Tracks the request body or, for GET, the response body.
     pub progress: Option<ProgressBar>,
+    /// The size limit of a buffered response, in bytes.
+    pub response_len_max: usize,
 }
 
 impl ApiRequest {
@@ -51,6 +47,7 @@ impl ApiRequest {
             body: Bytes::new(),
             payload_hash: None,
             progress: None,
+            response_len_max: usize::MAX,
         }
     }
 
@@ -193,7 +190,7 @@ impl ApiResponse {
 }
 
 /// Size limit of an XML response in bytes. Fits a listing of 1,000 maximum-length keys.
-const MAX_XML_LEN: usize = 16 << 20;
+pub(crate) const MAX_XML_LEN: usize = 16 << 20;
 
 /// Returns the text of the first child element called `name`, or `""` if there is none.
 pub fn child_text<'a>(parent: &'a Element, name: &str) -> &'a str {
@@ -202,66 +199,6 @@ pub fn child_text<'a>(parent: &'a Element, name: &str) -> &'a str {
     child
         .and_then(|child| child.raw_text().ok())
         .unwrap_or_default()
-}
-
-/// Bytes per body frame. Small frames keep the progress bar moving smoothly.
-const FRAME_LEN: usize = 64 << 10;
-
-/// A request body that applies the upload rate limit and reports progress.
-pub(crate) struct ThrottledBody {
-    remaining: Bytes,
-    limiter: Option<RateLimiter>,
-    /// Completes when the rate limit allows the next frame.
-    delay: Option<Pin<Box<Sleep>>>,
-    progress: Option<ProgressBar>,
-}
-
-impl ThrottledBody {
-    pub(crate) fn new(request: &ApiRequest, limiter: Option<RateLimiter>) -> Self {
-        Self {
-            remaining: request.body.clone(),
-            limiter,
-            delay: None,
-            progress: request.progress.clone(),
-        }
-    }
-}
-
-impl Body for ThrottledBody {
-    type Data = Bytes;
-    type Error = std::convert::Infallible;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        if self.remaining.is_empty() {
-            return Poll::Ready(None);
-        }
-        let len = self.remaining.len().min(FRAME_LEN);
-        if let Self {
-            limiter: Some(limiter),
-            delay,
-            ..
-        } = &mut *self
-        {
-            let wait = delay.get_or_insert_with(|| Box::pin(limiter.acquire(len)));
-            ready!(wait.as_mut().poll(context));
-            *delay = None;
-        }
-        if let Some(progress) = &self.progress {
-            progress.inc(len as u64);
-        }
-        Poll::Ready(Some(Ok(Frame::data(self.remaining.split_to(len)))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.remaining.is_empty()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        SizeHint::with_exact(self.remaining.len() as u64)
-    }
 }
 
 #[cfg(test)]

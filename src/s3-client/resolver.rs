@@ -26,6 +26,7 @@ pub fn parse_override(text: &str) -> Result<HostOverride, String> {
 pub(crate) struct Resolver {
     pub(crate) overrides: Vec<HostOverride>,
     pub(crate) port: u16,
+    pub(crate) block_link_local: bool,
 }
 
 impl Service<Name> for Resolver {
@@ -46,9 +47,11 @@ impl Service<Name> for Resolver {
             .iter()
             .find(matches_host)
             .map(|(_, address)| *address);
+        let block_link_local = self.block_link_local;
         Box::pin(async move {
             let addresses: Vec<_> = match overridden {
                 Some(address) => vec![(address, port).into()],
+                None if block_link_local => http_client::resolve(&name, port).await?,
                 None => lookup_host((name, port)).await?.collect(),
             };
             Ok(addresses.into_iter())

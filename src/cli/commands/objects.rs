@@ -6,7 +6,10 @@ use std::iter::once;
 use clap::Args;
 use http::{HeaderMap, Method};
 use indicatif::ProgressBar;
-use s3_client::{AdminRequest, ApiRequest, ApiResponse, S3Client, child_text, now};
+use s3_client::{
+    AdminRequest, ApiRequest, ApiResponse, S3Client, child_text, decode_metadata,
+    is_metadata_header, now,
+};
 use s3_types::{Element, Encryption, parse_encryption};
 use serde_json::{Map, Value, json};
 
@@ -22,7 +25,6 @@ use crate::save::save_to_file;
 use crate::session::{Resource, Session};
 use crate::sse::SseReadArgs;
 use crate::tags;
-use crate::upload::{decode_metadata, is_metadata_header};
 
 /// Arguments of `cat`.
 #[derive(Args)]

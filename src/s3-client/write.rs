@@ -1,0 +1,375 @@
+//! Writes versions in MinIO's replication protocol, which keeps their IDs, times and ETags.
+
+use std::ops::Range;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::{HeaderMap, Method};
+use s3_types::{
+    Checksum, ChecksumType, Document, ObjectChecksum, combine_crcs, composite_checksum, iso8601,
+    multipart_etag,
+};
+use types::Timestamp;
+
+use crate::body::ByteStream;
+use crate::error::Error;
+use crate::request::{ApiRequest, ApiResponse, child_text};
+use crate::version::{
+    ForeignPart, ForeignVersion, NANOS_PER_MILLI, NULL_VERSION, RemoteKey, STORAGE_CLASS,
+    set_header,
+};
+
+/// How many parts of one version are uploaded concurrently.
+const CONCURRENT_PARTS: usize = 4;
+/// S3's size limit for one PutObject. MinIO accepts larger ones.
+const PUT_LEN_MAX: u64 = 5 << 30;
+/// The part size for a larger version without parts. 10,000 of them exceed MinIO's limit of 5 TiB.
+const SPLIT_PART_LEN: u64 = 1 << 30;
+
+/// Opens a byte range of a version's data. It is called once per part and attempt.
+pub type ReadRange<'a> =
+    dyn Fn(Range<u64>) -> BoxFuture<'a, Result<ByteStream, Error>> + Send + Sync + 'a;
+
+/// The headers and query that differ between a foreign and a plain upload.
+#[derive(Default)]
+struct Identity<'a> {
+    id: Option<&'a str>,
+    /// Sent with PutObject and CreateMultipartUpload.
+    at_creation: HeaderMap,
+    /// Sent with PutObject and CompleteMultipartUpload.
+    at_completion: HeaderMap,
+}
+
+impl RemoteKey<'_> {
+    /// Writes a version with its ID, modification time and ETag. Succeeds if the server has the
+    /// version already, or a later `null` version. A failed multipart upload is aborted.
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::ChecksumMismatch`] if the data does not match the ETag or checksum.
+    /// - Status 409 if the server has this ID with another modification time.
+    /// - The errors of `read`.
+    pub async fn put_version(
+        self,
+        version: &ForeignVersion,
+        read: &ReadRange<'_>,
+    ) -> Result<(), Error> {
+        let identity = Identity {
+            id: Some(&version.id),
+            at_creation: change_headers(version)?,
+            at_completion: identity_headers(version)?,
+        };
+        match self.upload(version, &identity, read).await {
+            Err(Error::Api(error)) if error.status == 412 && error.resource == self.name() => {
+                Ok(())
+            }
+            // A server that has the version may close the connection before its 412 can be read.
+            Err(error @ Error::Unreachable { .. }) if version.id != NULL_VERSION => {
+                match self.describe(Some(&version.id)).await {
+                    Ok(stored) if stored.etag == version.etag => Ok(()),
+                    _ => Err(error),
+                }
+            }
+            result => result,
+        }
+    }
+
+    /// Writes the data and attributes of a version as an ordinary upload.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::put_version`].
+    pub async fn put_plain(
+        self,
+        version: &ForeignVersion,
+        read: &ReadRange<'_>,
+    ) -> Result<(), Error> {
+        self.upload(version, &Identity::default(), read).await
+    }
+
+    /// Writes a delete marker with the ID and modification time of `marker`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails, for example because the bucket is not versioned.
+    pub async fn put_delete_marker(self, marker: &ForeignVersion) -> Result<(), Error> {
+        let request = self.request(Method::DELETE, Some(&marker.id));
+        let mut request = request.headers(&identity_headers(marker)?);
+        set_header(&mut request.headers, "x-minio-source-deletemarker", "true")?;
+        self.client.send(&request).await.map(drop)
+    }
+
+    /// Deletes a version or delete marker, if it exists. Sarsen keeps a version whose modification
+    /// time differs from that of `version`, unless that is 0. `extra` holds additional headers.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the request fails, for example because the version is locked.
+    pub async fn delete_version(
+        self,
+        version: &ForeignVersion,
+        extra: &HeaderMap,
+    ) -> Result<(), Error> {
+        let request = self.request(Method::DELETE, Some(&version.id));
+        let mut request = request.headers(&origin_headers(version)?).headers(extra);
+        if version.modified_nanos != 0 {
+            let time = format_time(version.modified_nanos);
+            set_header(&mut request.headers, "x-sarsen-source-version-mtime", &time)?;
+        }
+        match self.client.send(&request).await {
+            Err(error) if matches!(error.code(), "NoSuchKey" | "NoSuchVersion") => Ok(()),
+            result => result.map(drop),
+        }
+    }
+
+    /// Sets the tags, retention and legal hold of an existing version. The server keeps each value
+    /// that it changed after the time in `version.changed`. `extra` holds additional headers.
+    ///
+    /// # Errors
+    ///
+    /// Status 404 if the version does not exist.
+    pub async fn update_metadata(
+        self,
+        version: &ForeignVersion,
+        extra: &HeaderMap,
+    ) -> Result<(), Error> {
+        let mut headers = version.attributes.metadata_headers()?;
+        // MinIO would rewrite the data.
+        headers.remove(STORAGE_CLASS);
+        let request = self.request(Method::PUT, Some(&version.id));
+        let source = format!("{}?{}", request.path(true), request.query);
+        set_header(&mut headers, "x-amz-copy-source", &source)?;
+        set_header(&mut headers, "x-amz-tagging-directive", "REPLACE")?;
+        let request = request
+            .headers(&headers)
+            .headers(&identity_headers(version)?)
+            .headers(&change_headers(version)?)
+            .headers(extra);
+        self.client.send(&request).await.map(drop)
+    }
+
+    async fn upload(
+        self,
+        version: &ForeignVersion,
+        identity: &Identity<'_>,
+        read: &ReadRange<'_>,
+    ) -> Result<(), Error> {
+        let mut headers = version.attributes.creation_headers()?;
+        headers.extend(identity.at_creation.clone());
+        if !version.parts.is_empty() || version.size > PUT_LEN_MAX {
+            return self
+                .upload_multipart(version, identity, headers, read)
+                .await;
+        }
+        let request = self.request(Method::PUT, identity.id).headers(&headers);
+        let mut request = request.headers(&identity.at_completion);
+        if let Some(md5) = parse_md5(&version.etag).filter(|_| version.etag_is_md5) {
+            set_header(&mut request.headers, "content-md5", &STANDARD.encode(md5))?;
+        }
+        let checksum = version
+            .checksum
+            .filter(|it| it.kind == ChecksumType::FullObject);
+        let checksum = checksum.map(|it| it.checksum);
+        let sent = self.send_range(request, 0..version.size, checksum, read);
+        sent.await.map(drop)
+    }
+
+    async fn send_range(
+        self,
+        mut request: ApiRequest,
+        range: Range<u64>,
+        checksum: Option<Checksum>,
+        read: &ReadRange<'_>,
+    ) -> Result<ApiResponse, Error> {
+        if let Some(checksum) = checksum {
+            let name = checksum.algorithm().header();
+            set_header(&mut request.headers, name, &checksum.to_base64())?;
+        }
+        let (request, range) = (&request, &range);
+        let attempt = || async move {
+            let (len, body) = (range.end - range.start, read(range.clone()).await?);
+            self.client.send_stream(request, len, body).await
+        };
+        match self.client.retry(attempt).await {
+            Err(error) if matches!(error.code(), "BadDigest" | "XAmzContentChecksumMismatch") => {
+                Err(Error::ChecksumMismatch(self.name()))
+            }
+            result => result,
+        }
+    }
+
+    async fn upload_multipart(
+        self,
+        version: &ForeignVersion,
+        identity: &Identity<'_>,
+        mut headers: HeaderMap,
+        read: &ReadRange<'_>,
+    ) -> Result<(), Error> {
+        let checksum = version
+            .checksum
+            .filter(|it| parts_match(it, &version.parts));
+        if let Some(ObjectChecksum { checksum, kind, .. }) = checksum {
+            let algorithm = checksum.algorithm().as_str();
+            set_header(&mut headers, "x-amz-checksum-algorithm", algorithm)?;
+            set_header(&mut headers, "x-amz-checksum-type", kind.as_str())?;
+        }
+        let request = self.request(Method::POST, identity.id).query("uploads", "");
+        let response = self.client.send(&request.headers(&headers)).await?;
+        let document = response.parse_xml("InitiateMultipartUploadResult")?;
+        let upload_id = child_text(&document, "UploadId");
+        let request = |method| self.request(method, None).query("uploadId", upload_id);
+        let upload = async {
+            let parts = part_ranges(version, checksum.is_some());
+            let put = request(Method::PUT);
+            let body = self.upload_parts(version, parts, &put, read);
+            let complete = request(Method::POST).headers(&identity.at_completion);
+            self.client
+                .send(&complete.body(body.await?))
+                .await
+                .map(drop)
+        };
+        let result = upload.await;
+        if result.is_err() {
+            // The server expires the upload if this fails too.
+            let _ = self.client.send(&request(Method::DELETE)).await;
+        }
+        result
+    }
+
+    /// Uploads and verifies the parts. Returns the body of CompleteMultipartUpload.
+    async fn upload_parts(
+        self,
+        version: &ForeignVersion,
+        parts: Vec<PartRange>,
+        request: &ApiRequest,
+        read: &ReadRange<'_>,
+    ) -> Result<String, Error> {
+        let upload = |part: PartRange| async move {
+            let request = request
+                .clone()
+                .query("partNumber", &part.number.to_string());
+            let sent = self.send_range(request, part.range.clone(), part.checksum, read);
+            let response = sent.await?;
+            let etag = response.header("etag").trim_matches('"').to_owned();
+            // The ETag of a part that is encrypted need not be its MD5.
+            let is_plain = response.header("x-amz-server-side-encryption").is_empty();
+            Ok::<_, Error>((part, parse_md5(&etag).filter(|_| is_plain), etag))
+        };
+        let uploads = stream::iter(parts).map(upload).buffered(CONCURRENT_PARTS);
+        let uploaded: Vec<_> = uploads.try_collect().await?;
+        let md5s: Option<Vec<_>> = uploaded.iter().map(|(_, md5, _)| *md5).collect();
+        if let Some(md5s) = md5s.filter(|_| version.etag_is_md5 && !version.parts.is_empty())
+            && version.attributes.encryption.is_none()
+            && multipart_etag(&md5s).to_string() != version.etag
+        {
+            return Err(Error::ChecksumMismatch(self.name()));
+        }
+        let mut document = Document::new("CompleteMultipartUpload");
+        for (part, _, etag) in &uploaded {
+            document.element("Part", |document| {
+                document.unescaped_text("PartNumber", part.number);
+                document.text("ETag", etag);
+                if let Some(checksum) = part.checksum {
+                    document.text(checksum.algorithm().element(), &checksum.to_base64());
+                }
+            });
+        }
+        Ok(document.finish())
+    }
+}
+
+struct PartRange {
+    number: usize,
+    range: Range<u64>,
+    checksum: Option<Checksum>,
+}
+
+/// Returns the version's own parts, or splits a version that has none.
+fn part_ranges(version: &ForeignVersion, with_checksums: bool) -> Vec<PartRange> {
+    let split = (0..version.size.div_ceil(SPLIT_PART_LEN)).map(|index| ForeignPart {
+        size: SPLIT_PART_LEN.min(version.size - index * SPLIT_PART_LEN),
+        checksum: None,
+    });
+    let parts = match version.parts.is_empty() {
+        true => split.collect(),
+        false => version.parts.clone(),
+    };
+    let mut end = 0;
+    let locate = |(part, number): (ForeignPart, usize)| {
+        end += part.size;
+        PartRange {
+            number,
+            range: end - part.size..end,
+            checksum: part.checksum.filter(|_| with_checksums),
+        }
+    };
+    parts.into_iter().zip(1..).map(locate).collect()
+}
+
+/// Returns whether every part has a checksum, and they combine to that of the object.
+fn parts_match(expected: &ObjectChecksum, parts: &[ForeignPart]) -> bool {
+    let parts = parts.iter().map(|part| Some((part.checksum?, part.size)));
+    let combined = parts.collect::<Option<Vec<_>>>().and_then(|parts| {
+        let checksums: Vec<_> = parts.iter().map(|(checksum, _)| *checksum).collect();
+        match expected.kind {
+            ChecksumType::FullObject => combine_crcs(&parts),
+            ChecksumType::Composite => composite_checksum(&checksums),
+        }
+    });
+    combined.as_ref() == Some(expected)
+}
+
+fn parse_md5(etag: &str) -> Option<[u8; 16]> {
+    hex::decode(etag).ok()?.try_into().ok()
+}
+
+/// Returns the headers that mark a request as foreign.
+fn origin_headers(version: &ForeignVersion) -> Result<HeaderMap, Error> {
+    let mut headers = HeaderMap::new();
+    set_header(&mut headers, "x-minio-source-replication-request", "true")?;
+    if version.is_replica {
+        set_header(&mut headers, "x-amz-replication-status", "REPLICA")?;
+    }
+    Ok(headers)
+}
+
+/// Adds the modification time and the ETag to the [`origin_headers`].
+fn identity_headers(version: &ForeignVersion) -> Result<HeaderMap, Error> {
+    let mut headers = origin_headers(version)?;
+    let modified = format_time(version.modified_nanos);
+    set_header(&mut headers, "x-minio-source-mtime", &modified)?;
+    if !version.etag.is_empty() {
+        set_header(&mut headers, "x-minio-source-etag", &version.etag)?;
+    }
+    Ok(headers)
+}
+
+/// Adds the times of the tags and the lock to the [`origin_headers`].
+fn change_headers(version: &ForeignVersion) -> Result<HeaderMap, Error> {
+    let (mut headers, changed) = (origin_headers(version)?, version.changed);
+    for (name, nanos) in [
+        ("x-minio-source-replication-tagging-timestamp", changed.tags),
+        (
+            "x-minio-source-replication-retention-timestamp",
+            changed.retention,
+        ),
+        (
+            "x-minio-source-replication-legalhold-timestamp",
+            changed.legal_hold,
+        ),
+    ] {
+        if let Some(nanos) = nanos {
+            set_header(&mut headers, name, &format_time(nanos))?;
+        }
+    }
+    Ok(headers)
+}
+
+/// Formats nanoseconds since the Unix epoch as in RFC 3339.
+fn format_time(nanos: u64) -> String {
+    let millis = iso8601(Timestamp::from_millis(nanos / NANOS_PER_MILLI));
+    let fraction = nanos % NANOS_PER_MILLI;
+    format!("{}{fraction:06}Z", millis.trim_end_matches('Z'))
+}
