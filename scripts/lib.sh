@@ -66,16 +66,38 @@ require_full_test_tools() {
     require 'command -v pebble && command -v pebble-challtestsrv' pebble
     require 'command -v chromium && command -v nginx' chromium fonts-liberation nginx-light
     require 'command -v minisign' minisign
-    require_prometheus
+    require_server 'command -v prometheus && command -v promtool' prometheus prometheus
 }
 
-# Installs Prometheus and promtool. The tests start their own server, so a new service is disabled.
-require_prometheus() {
-    local probe='command -v prometheus && command -v promtool'
-    if sh -c "$probe" >/dev/null; then return; fi
-    require "$probe" prometheus
-    PATH=$PATH:/usr/sbin:/sbin sh -c 'service prometheus stop; update-rc.d prometheus disable' \
-        >/dev/null 2>&1 || true
+# Installs the Debian packages of a server unless the probe succeeds. The tests start their own
+# server, so the new services are stopped and disabled.
+require_server() { # PROBE SERVICES PACKAGE...
+    local probe=$1 services=$2 service
+    if PATH=$PATH:/usr/sbin:/sbin sh -c "$probe" >/dev/null 2>&1; then return; fi
+    require "$probe" "${@:3}"
+    for service in $services; do
+        PATH=$PATH:/usr/sbin:/sbin sh -c 'service $0 stop; update-rc.d $0 disable; systemctl disable $0' \
+            "$service" >/dev/null 2>&1 || true
+    done
+}
+
+# Installs the brokers and clients that cluster-tests/harness/brokers.py runs.
+require_brokers() {
+    require_server 'command -v nats-server' nats-server nats-server
+    require_server 'command -v rabbitmq-server' 'rabbitmq-server epmd.socket epmd' rabbitmq-server
+    require_server 'command -v mosquitto' mosquitto mosquitto
+    require_server 'command -v redis-server' redis-server redis-server
+    require_server 'ls /usr/lib/postgresql/*/bin/initdb' postgresql postgresql
+    require 'command -v mosquitto_sub && command -v kcat' mosquitto-clients kcat
+    require 'command -v java && command -v mvn' default-jre-headless maven
+    local pom=cluster-tests/fixtures/kafka-pom.xml prefix=$PWD/.tools/kafka
+    if cmp -s "$pom" "$prefix/pom.xml"; then return; fi
+    log "installing Kafka into .tools"
+    rm -rf "$prefix"
+    mvn --quiet --batch-mode --file "$pom" -DoutputDirectory="$prefix/libs" \
+        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies ||
+        fail "could not download Kafka with Maven"
+    cp "$pom" "$prefix/pom.xml"
 }
 
 require_release_tools() {
