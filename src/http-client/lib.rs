@@ -23,6 +23,7 @@
 mod link_local;
 #[cfg(test)]
 mod tests;
+mod verifier;
 
 use std::error::Error;
 use std::io;
@@ -37,6 +38,7 @@ use rustls::ClientConfig;
 use tokio::time::timeout;
 
 pub use self::link_local::{connect, is_link_local_endpoint, resolve};
+pub use self::verifier::CertVerifier;
 
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long a download may stall.

@@ -34,7 +34,7 @@ pub use rate_limit::RateLimiter;
 pub use request::{ApiRequest, ApiResponse, child_text};
 pub use resolver::{HostOverride, parse_override};
 pub use sse::{SseMode, SseRules};
-pub use tls::{CertVerifier, TlsVerification, tls_config};
+pub use tls::{TlsVerification, tls_config};
 pub use version::{
     ChangeTimes, ForeignPart, ForeignVersion, NULL_VERSION, RemoteKey, VersionAttributes,
     VersionEncryption, decode_metadata, is_metadata_header, tagging_header,

@@ -44,7 +44,7 @@ fn client_builder(ca_paths: &[PathBuf]) -> ConfigBuilder<ClientConfig, WantsClie
     let config = ClientConfig::builder_with_provider(Arc::new(default_provider()));
     let config = config.with_safe_default_protocol_versions();
     let config = config.expect("the provider supports the default TLS versions");
-    let verifier = s3_client::CertVerifier::new(load_certificates(ca_paths), Vec::new());
+    let verifier = http_client::CertVerifier::new(load_certificates(ca_paths), Vec::new());
     let config = config.dangerous();
     config.with_custom_certificate_verifier(Arc::new(verifier))
 }
