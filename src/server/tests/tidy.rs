@@ -28,7 +28,7 @@ const LAYERS: [&[&str]; 24] = [
     ],
     &["auth"],
     &["http-client"],
-    &["s3-client"],
+    &["s3-client", "notify-targets"],
     &["drive", "membership", "kms", "cli"],
     &["proto"],
     &["rpc"],

@@ -1,0 +1,205 @@
+//! AMQP 0-9-1, with publisher confirms.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use futures_util::future::BoxFuture;
+use lapin::options::{BasicPublishOptions, ConfirmSelectOptions, ExchangeDeclareOptions};
+use lapin::types::{AMQPValue, FieldTable};
+use lapin::uri::AMQPUri;
+use lapin::{
+    AsyncTcpStream, BasicProperties, Channel, Confirmation, ConnectionProperties, ExchangeKind,
+};
+
+use super::{BrokerSettings, CLIENT_NAME, Connection, Dialer, Protocol, client_error};
+use crate::message::{Message, Outcome};
+use crate::target::unavailable;
+use crate::tls::{IDENTITY_KEYS, TlsSettings};
+use crate::values::{Address, SettingError, Values, invalid};
+
+const TRANSIENT: u8 = 1;
+const PERSISTENT: u8 = 2;
+/// The URL parameters that the client library implements.
+const URL_PARAMETERS: [&str; 4] = ["auth_mechanism", "channel_max", "frame_max", "heartbeat"];
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Settings {
+    uri: AMQPUri,
+    /// Empty for the default exchange.
+    exchange: String,
+    /// `None` if the exchange must already exist.
+    exchange_type: Option<String>,
+    routing_key: String,
+    durable: bool,
+    auto_delete: bool,
+    no_wait: bool,
+    mandatory: bool,
+    delivery_mode: u8,
+}
+
+pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> {
+    let url = values.url("url", &["amqp", "amqps"])?;
+    if !url
+        .query_pairs()
+        .all(|(name, _)| URL_PARAMETERS.contains(&&*name))
+    {
+        let problem = format!("supports only the parameters {}", URL_PARAMETERS.join(", "));
+        return Err(invalid("url", problem));
+    }
+    let uri = url.as_str().parse::<AMQPUri>();
+    let mut uri =
+        uri.map_err(|_| invalid("url", "must be amqp://USER:PASSWORD@HOST:PORT/VHOST"))?;
+    // MinIO's client reads a trailing slash as the default virtual host.
+    if uri.vhost.is_empty() {
+        uri.vhost = "/".to_owned();
+    }
+    if values.flag("internal")? {
+        let problem = "must be off, because clients cannot publish to an internal exchange";
+        return Err(invalid("internal", problem));
+    }
+    if values.flag("immediate")? {
+        let problem = "must be off, because RabbitMQ does not implement it";
+        return Err(invalid("immediate", problem));
+    }
+    values.flag("publisher_confirms")?;
+    values.flag("publishing_confirms")?;
+    let name = |key| {
+        let parser = |text: &str| (text.len() <= 255).then(|| text.to_owned());
+        values.parse(key, "at most 255 bytes long", parser)
+    };
+    let address = Address::new("url", &uri.authority.host, uri.authority.port)?;
+    let settings = Settings {
+        uri,
+        exchange: name("exchange")?.unwrap_or_default(),
+        exchange_type: name("exchange_type")?,
+        routing_key: name("routing_key")?.unwrap_or_default(),
+        durable: values.flag("durable")?,
+        auto_delete: values.flag("auto_deleted")?,
+        no_wait: values.flag("no_wait")?,
+        mandatory: values.flag("mandatory")?,
+        delivery_mode: match values.number("delivery_mode", PERSISTENT)? {
+            TRANSIENT => TRANSIENT,
+            _ => PERSISTENT,
+        },
+    };
+    if settings.exchange.is_empty() && settings.routing_key.is_empty() {
+        return Err(invalid(
+            "exchange",
+            "must be set, unless routing_key names a queue",
+        ));
+    }
+    let is_tls = url.scheme() == "amqps";
+    let tls = TlsSettings::parse(values, IDENTITY_KEYS, is_tls)?;
+    let protocol = Protocol::Amqp(settings);
+    Ok(BrokerSettings::new(vec![address], is_tls, tls, protocol))
+}
+
+pub(super) struct Publisher {
+    settings: Settings,
+    channel: Channel,
+    /// Dropping it closes the connection.
+    _connection: lapin::Connection,
+}
+
+impl Settings {
+    pub(super) async fn connect(&self, address: &Address, dialer: Dialer) -> io::Result<Publisher> {
+        let runtime = lapin::runtime::default_runtime().map_err(client_error)?;
+        let resolved = http_client::resolve(&address.host, address.port).await?;
+        let mut stream = AsyncTcpStream::connect(&runtime, resolved).await?;
+        if dialer.is_tls {
+            let connector = Arc::clone(&dialer.tls).into();
+            stream = stream.into_rustls(&connector, &address.host).await?;
+        }
+        // The library asks for the stream once, because its automatic recovery is off.
+        let stream = Mutex::new(Some(stream));
+        let take_stream = async move |_, _| {
+            let stream = stream.lock().ok().and_then(|mut stream| stream.take());
+            stream.ok_or_else(|| io::Error::from(io::ErrorKind::NotConnected).into())
+        };
+        let properties = ConnectionProperties::default().with_connection_name(CLIENT_NAME.into());
+        let connection =
+            lapin::Connection::connector(self.uri.clone(), runtime, take_stream, properties);
+        let connection = connection.await.map_err(client_error)?;
+        let channel = self.open_channel(&connection).await;
+        Ok(Publisher {
+            settings: self.clone(),
+            channel: channel.map_err(client_error)?,
+            _connection: connection,
+        })
+    }
+
+    async fn open_channel(&self, connection: &lapin::Connection) -> lapin::Result<Channel> {
+        let channel = connection.create_channel().await?;
+        if !self.exchange.is_empty() {
+            let options = ExchangeDeclareOptions {
+                passive: self.exchange_type.is_none(),
+                durable: self.durable,
+                auto_delete: self.auto_delete,
+                internal: false,
+                nowait: self.no_wait,
+            };
+            let kind = self.exchange_type.clone().map(ExchangeKind::Custom);
+            let (name, kind) = (self.exchange.as_str().into(), kind.unwrap_or_default());
+            let declare = channel.exchange_declare(name, kind, options, FieldTable::default());
+            declare.await?;
+        }
+        let options = ConfirmSelectOptions::default();
+        channel.confirm_select(options).await?;
+        Ok(channel)
+    }
+
+    fn properties(&self, message: &Message) -> BasicProperties {
+        let bucket = message.key.split('/').next().unwrap_or_default();
+        let mut headers = FieldTable::default();
+        for (name, value) in [
+            ("minio-bucket", bucket),
+            ("minio-event", &message.event_name),
+        ] {
+            headers.insert(name.into(), AMQPValue::LongString(value.into()));
+        }
+        BasicProperties::default()
+            .with_content_type("application/json".into())
+            .with_headers(headers)
+            .with_delivery_mode(self.delivery_mode)
+    }
+}
+
+impl Connection for Publisher {
+    fn publish<'a>(
+        &'a mut self,
+        window: &'a [&Message],
+    ) -> BoxFuture<'a, io::Result<Vec<Outcome>>> {
+        Box::pin(async move {
+            let (settings, mut confirms) = (&self.settings, Vec::new());
+            let options = BasicPublishOptions {
+                mandatory: settings.mandatory,
+                immediate: false,
+            };
+            for message in window {
+                let payload = message.payload();
+                let confirm = self.channel.basic_publish(
+                    settings.exchange.as_str().into(),
+                    settings.routing_key.as_str().into(),
+                    options,
+                    &payload,
+                    settings.properties(message),
+                );
+                confirms.push(confirm.await.map_err(client_error)?);
+            }
+            let (mut outcomes, mut is_returned) = (Vec::new(), false);
+            for confirm in confirms {
+                let confirmation = confirm.await.map_err(client_error)?;
+                outcomes.push(match confirmation {
+                    Confirmation::Ack(_) => Ok(()),
+                    _ => unavailable("the broker did not accept the message: a queue may be full"),
+                });
+                is_returned |= confirmation.take_message().is_some();
+            }
+            // A returned message has no delivery tag, so it can be any message of the window.
+            if is_returned {
+                outcomes.fill(unavailable("the exchange routes the message to no queue"));
+            }
+            Ok(outcomes)
+        })
+    }
+}

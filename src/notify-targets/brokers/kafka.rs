@@ -1,0 +1,405 @@
+//! Kafka, with `acks=all` and one partition per key.
+//!
+//! This uses the connections and messages of `rskafka` without its client, for the reasons in
+//! decision 0068.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::io;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures_util::future::{BoxFuture, join_all, select_ok};
+use rskafka::client::{Credentials, SaslConfig};
+use rskafka::messenger::Messenger;
+use rskafka::protocol::error::Error as KafkaError;
+use rskafka::protocol::messages::{
+    MetadataRequest, MetadataRequestTopic, ProduceRequest, ProduceRequestPartitionData,
+    ProduceRequestTopicData,
+};
+use rskafka::protocol::primitives::{Int16, Int32, NullableString, Records, String_};
+use rskafka::protocol::record::{
+    ControlBatchOrRecords, Record, RecordBatch, RecordBatchCompression, RecordBatchTimestampType,
+};
+use tokio::io::BufStream;
+use tokio::time::{Instant, sleep};
+
+use super::{
+    BrokerSettings, CLIENT_NAME, Connection, Dialer, Protocol, Socket, client_error, parse_address,
+    parse_interval,
+};
+use crate::message::{Message, Outcome, SendError};
+use crate::target::{CONNECT_TIMEOUT, WINDOW_LEN_MAX, unavailable, with_timeout};
+use crate::tls::TlsSettings;
+use crate::values::{Address, SettingError, Values, invalid};
+
+const RESPONSE_LEN_MAX: usize = 16 << 20;
+/// How long a leader waits for its replicas, in milliseconds.
+const REPLICATION_TIMEOUT_MS: i32 = 10_000;
+/// The interval at which added partitions are noticed.
+const METADATA_TTL: Duration = Duration::from_secs(300);
+/// The interval between metadata requests while the topic is being created.
+const METADATA_RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a broker may take to create the topic on demand.
+const TOPIC_CREATION_TIMEOUT: Duration = Duration::from_secs(8);
+
+type Link = Messenger<BufStream<Box<dyn Socket>>>;
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Settings {
+    topic: String,
+    sasl: Option<(Mechanism, String, String)>,
+    compression: RecordBatchCompression,
+    /// The maximum number of messages per request.
+    batch_size: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mechanism {
+    Plain,
+    ScramSha256,
+    ScramSha512,
+}
+
+pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> {
+    let brokers = values.require("brokers")?;
+    let addresses = brokers
+        .split(',')
+        .map(|text| parse_address("brokers", text, 9092));
+    let addresses = addresses.collect::<Result<_, _>>()?;
+    let topic = values.require("topic")?;
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    if topic.len() > 249 || !topic.bytes().all(is_legal) {
+        return Err(invalid(
+            "topic",
+            "must be at most 249 letters, digits, '.', '_' and '-'",
+        ));
+    }
+    values.parse("version", "a Kafka version of at least 0.11", |text| {
+        let numbers: Option<Vec<u32>> = text.split('.').map(|part| part.parse().ok()).collect();
+        numbers.filter(|numbers| numbers.as_slice() >= [0, 11].as_slice())
+    })?;
+    parse_interval(values, "batch_commit_timeout")?;
+    let is_tls = values.flag("tls")?;
+    let tls = TlsSettings::parse(values, ["client_tls_cert", "client_tls_key"], is_tls)?;
+    // The values are those of Go's `tls.ClientAuthType`.
+    if matches!(values.number("tls_client_auth", 4_u8)?, 2 | 4) && tls.identity.is_none() {
+        return Err(invalid("tls_client_auth", "requires client_tls_cert"));
+    }
+    let protocol = Protocol::Kafka(Settings {
+        topic,
+        sasl: parse_sasl(values)?,
+        compression: parse_compression(values)?,
+        batch_size: match values.number("batch_size", usize::MAX)? {
+            0 => WINDOW_LEN_MAX,
+            size => size,
+        },
+    });
+    Ok(BrokerSettings::new(addresses, is_tls, tls, protocol))
+}
+
+fn parse_sasl(values: Values<'_>) -> Result<Option<(Mechanism, String, String)>, SettingError> {
+    let parser = |text: &str| match text.to_ascii_lowercase().as_str() {
+        "plain" => Some(Mechanism::Plain),
+        "sha256" | "scram-sha-256" => Some(Mechanism::ScramSha256),
+        "sha512" | "scram-sha-512" => Some(Mechanism::ScramSha512),
+        _ => None,
+    };
+    let mechanism = values.parse("sasl_mechanism", "plain, sha256 or sha512", parser)?;
+    if !values.flag("sasl")? {
+        return match values.get("sasl_username").or(values.get("sasl_password")) {
+            Some(_) => Err(invalid(
+                "sasl",
+                "must be on to use sasl_username and sasl_password",
+            )),
+            None => Ok(None),
+        };
+    }
+    Ok(Some((
+        mechanism.unwrap_or(Mechanism::Plain),
+        values.require("sasl_username")?,
+        values.require("sasl_password")?,
+    )))
+}
+
+fn parse_compression(values: Values<'_>) -> Result<RecordBatchCompression, SettingError> {
+    for key in ["compression_level", "producer_compression_level"] {
+        if values.get(key).is_some() {
+            return Err(invalid(
+                key,
+                "is not supported: unset it to use the codec's default level",
+            ));
+        }
+    }
+    let parser = |text: &str| match text.to_ascii_lowercase().as_str() {
+        "none" => Some(RecordBatchCompression::NoCompression),
+        "gzip" => Some(RecordBatchCompression::Gzip),
+        "snappy" => Some(RecordBatchCompression::Snappy),
+        "lz4" => Some(RecordBatchCompression::Lz4),
+        "zstd" => Some(RecordBatchCompression::Zstd),
+        _ => None,
+    };
+    let codec = |key| values.parse(key, "none, gzip, snappy, lz4 or zstd", parser);
+    let codec = codec("producer_compression_codec")?.or(codec("compression_codec")?);
+    Ok(codec.unwrap_or(RecordBatchCompression::NoCompression))
+}
+
+/// Returns the partition of a key: its FNV-1a hash as MinIO computes it, so that a key keeps its
+/// partition after a migration.
+pub(super) fn partition_of(key: &str, partitions: usize) -> usize {
+    let mix = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+    let hash = key.bytes().fold(0x811c_9dc5, mix).cast_signed();
+    hash.unsigned_abs() as usize % partitions
+}
+
+pub(super) struct Producer {
+    settings: Settings,
+    dialer: Dialer,
+    /// The connection for metadata requests.
+    bootstrap: Link,
+    /// The address of each partition's leader, if it has one. Never empty after `connect`.
+    leaders: Vec<Option<Address>>,
+    /// The connections to leaders.
+    links: BTreeMap<Address, Link>,
+    refreshed_at: Instant,
+    /// Whether a send has failed since the last metadata request.
+    is_stale: bool,
+}
+
+impl Settings {
+    pub(super) async fn connect(
+        &self,
+        brokers: &[Address],
+        dialer: Dialer,
+    ) -> io::Result<Producer> {
+        let attempts = brokers
+            .iter()
+            .map(|address| Box::pin(self.open(address, &dialer)));
+        let bootstrap = select_ok(attempts).await?.0;
+        let mut producer = Producer {
+            settings: self.clone(),
+            dialer,
+            bootstrap,
+            leaders: Vec::new(),
+            links: BTreeMap::new(),
+            refreshed_at: Instant::now(),
+            is_stale: false,
+        };
+        let deadline = Instant::now() + TOPIC_CREATION_TIMEOUT;
+        loop {
+            match producer.refresh().await {
+                Err(error)
+                    if error.kind() == io::ErrorKind::NotFound && Instant::now() < deadline =>
+                {
+                    sleep(METADATA_RETRY_INTERVAL).await;
+                }
+                result => return result.map(|()| producer),
+            }
+        }
+    }
+
+    /// Opens an authenticated connection to one broker.
+    async fn open(&self, address: &Address, dialer: &Dialer) -> io::Result<Link> {
+        let open = async {
+            let socket = BufStream::new(dialer.connect(address).await?);
+            let mut link = Messenger::new(socket, RESPONSE_LEN_MAX, CLIENT_NAME.into());
+            link.sync_versions().await.map_err(client_error)?;
+            if let Some((mechanism, user, password)) = self.sasl.clone() {
+                let credentials = Credentials::new(user, password);
+                let sasl = match mechanism {
+                    Mechanism::Plain => SaslConfig::Plain(credentials),
+                    Mechanism::ScramSha256 => SaslConfig::ScramSha256(credentials),
+                    Mechanism::ScramSha512 => SaslConfig::ScramSha512(credentials),
+                };
+                link.do_sasl(sasl).await.map_err(client_error)?;
+            }
+            Ok(link)
+        };
+        let opened = with_timeout(CONNECT_TIMEOUT, open).await;
+        opened.map_err(|error| io::Error::other(format!("broker {address}: {error}")))
+    }
+
+    /// Sends the messages of each partition to their common leader. Returns the partitions that
+    /// the response mentions, with their errors.
+    async fn produce(
+        &self,
+        link: &Link,
+        partitions: &BTreeMap<i32, Vec<&Message>>,
+    ) -> io::Result<BTreeMap<i32, Option<KafkaError>>> {
+        let data = partitions
+            .iter()
+            .map(|(index, messages)| ProduceRequestPartitionData {
+                index: Int32(*index),
+                records: Records(vec![self.record_batch(messages)]),
+            });
+        let request = ProduceRequest {
+            transactional_id: NullableString(None),
+            // All in-sync replicas.
+            acks: Int16(-1),
+            timeout_ms: Int32(REPLICATION_TIMEOUT_MS),
+            topic_data: vec![ProduceRequestTopicData {
+                name: String_(self.topic.clone()),
+                partition_data: data.collect(),
+            }],
+        };
+        let topics = link.request(request).await.map_err(client_error)?.responses;
+        let results = topics
+            .into_iter()
+            .flat_map(|topic| topic.partition_responses);
+        Ok(results
+            .map(|result| (result.index.0, result.error))
+            .collect())
+    }
+
+    fn record_batch(&self, messages: &[&Message]) -> RecordBatch {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let timestamp = now.unwrap_or_default().as_millis().try_into().unwrap_or(0);
+        let records = (0..).zip(messages).map(|(offset_delta, message)| Record {
+            timestamp_delta: 0,
+            offset_delta,
+            key: Some(message.key.clone().into_bytes()),
+            value: Some(message.payload()),
+            headers: Vec::new(),
+        });
+        let records: Vec<Record> = records.collect();
+        RecordBatch {
+            base_offset: 0,
+            partition_leader_epoch: -1,
+            last_offset_delta: records.last().map_or(0, |record| record.offset_delta),
+            first_timestamp: timestamp,
+            max_timestamp: timestamp,
+            producer_id: -1,
+            producer_epoch: -1,
+            base_sequence: -1,
+            records: ControlBatchOrRecords::Records(records),
+            compression: self.compression,
+            is_transactional: false,
+            timestamp_type: RecordBatchTimestampType::CreateTime,
+        }
+    }
+}
+
+impl Producer {
+    /// Fetches the leaders of the topic. Fails with `NotFound` if the topic does not exist yet.
+    async fn refresh(&mut self) -> io::Result<()> {
+        let name = &self.settings.topic;
+        let request = MetadataRequest {
+            topics: Some(vec![MetadataRequestTopic {
+                name: String_(name.clone()),
+            }]),
+            allow_auto_topic_creation: None,
+        };
+        let response = self.bootstrap.request(request).await;
+        let response = response.map_err(client_error)?;
+        let topic = response.topics.first();
+        let partitions = topic.map_or(&[][..], |topic| &topic.partitions);
+        match topic.and_then(|topic| topic.error) {
+            None if !partitions.is_empty() => {}
+            None | Some(KafkaError::UnknownTopicOrPartition | KafkaError::LeaderNotAvailable) => {
+                let reason = format!("topic {name} does not exist: create it");
+                return Err(io::Error::new(io::ErrorKind::NotFound, reason));
+            }
+            Some(error) => return Err(io::Error::other(format!("topic {name}: {error}"))),
+        }
+        let mut leaders = vec![None; partitions.len()];
+        for partition in partitions {
+            let mut brokers = response.brokers.iter();
+            if let Some(broker) = brokers.find(|broker| broker.node_id == partition.leader_id)
+                && let Ok(port) = broker.port.0.try_into()
+                && let Ok(index) = usize::try_from(partition.partition_index.0)
+                && let Some(leader) = leaders.get_mut(index)
+            {
+                let host = broker.host.0.clone();
+                *leader = Some(Address { host, port });
+            }
+        }
+        self.links
+            .retain(|address, _| leaders.iter().flatten().any(|leader| leader == address));
+        (self.leaders, self.refreshed_at, self.is_stale) = (leaders, Instant::now(), false);
+        Ok(())
+    }
+
+    /// Sends one request to each leader. Fails only if no leader responds.
+    async fn produce(&mut self, messages: &[&Message]) -> io::Result<Vec<Outcome>> {
+        let mut requests: BTreeMap<&Address, BTreeMap<i32, Vec<&Message>>> = BTreeMap::new();
+        let mut indexes = Vec::new();
+        for message in messages {
+            let partition = partition_of(&message.key, self.leaders.len());
+            let index = i32::try_from(partition).map_err(io::Error::other)?;
+            if let Some(leader) = &self.leaders[partition] {
+                let partitions = requests.entry(leader).or_default();
+                partitions.entry(index).or_default().push(message);
+            }
+            indexes.push(index);
+        }
+        let (settings, dialer) = (&self.settings, &self.dialer);
+        let mut sends = Vec::new();
+        for (&leader, partitions) in &requests {
+            let idle = self.links.remove(leader);
+            sends.push(async move {
+                let link = match idle {
+                    Some(link) => link,
+                    None => settings.open(leader, dialer).await?,
+                };
+                let results =
+                    with_timeout(CONNECT_TIMEOUT, settings.produce(&link, partitions)).await?;
+                io::Result::Ok((leader, link, results))
+            });
+        }
+        let (mut results, mut reason) = (BTreeMap::new(), "the partition has no leader".to_owned());
+        for sent in join_all(sends).await {
+            match sent {
+                Ok((leader, link, partitions)) => {
+                    self.links.insert(leader.clone(), link);
+                    results.extend(partitions);
+                }
+                Err(error) => reason = error.to_string(),
+            }
+        }
+        if results.is_empty() {
+            return Err(io::Error::other(reason));
+        }
+        let outcome = |index| match results.get(index) {
+            Some(None) => Ok(()),
+            Some(Some(KafkaError::MessageTooLarge | KafkaError::RecordListTooLarge)) => {
+                Err(SendError::Rejected(
+                    "the event exceeds the topic's maximum message size".to_owned(),
+                ))
+            }
+            Some(Some(error)) => unavailable(format!("partition {index}: {error}")),
+            None => unavailable(&reason),
+        };
+        Ok(indexes.iter().map(outcome).collect())
+    }
+}
+
+impl Connection for Producer {
+    fn publish<'a>(
+        &'a mut self,
+        window: &'a [&Message],
+    ) -> BoxFuture<'a, io::Result<Vec<Outcome>>> {
+        Box::pin(async move {
+            if self.is_stale || self.refreshed_at.elapsed() >= METADATA_TTL {
+                self.refresh().await?;
+            }
+            let mut outcomes = Vec::new();
+            for messages in window.chunks(self.settings.batch_size) {
+                outcomes.extend(self.produce(messages).await?);
+            }
+            let is_failed = |outcome| matches!(outcome, &Err(SendError::Unavailable(_)));
+            self.is_stale = outcomes.iter().any(is_failed);
+            Ok(outcomes)
+        })
+    }
+
+    /// Connects to the leaders, whose advertised addresses may differ from the configured ones.
+    fn verify(&mut self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            for leader in self.leaders.iter().flatten() {
+                if let Entry::Vacant(entry) = self.links.entry(leader.clone()) {
+                    entry.insert(self.settings.open(leader, &self.dialer).await?);
+                }
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,280 @@
+//! PostgreSQL: a table with a row per object, or with a row per event.
+
+mod connection_string;
+
+use std::io;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use rustls::ClientConfig;
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio_postgres::config::SslMode;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Config};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::{BrokerSettings, CLIENT_NAME, Connection, Dialer, Format, Protocol, client_error};
+use crate::message::{Message, Outcome, SendError};
+use crate::target::{CONNECT_TIMEOUT, with_timeout};
+use crate::tls::{SettingFile, TlsSettings};
+use crate::values::{Address, SettingError, Values, invalid};
+
+const CONNECTION_KEY: &str = "connection_string";
+const PARAMETERS: [&str; 13] = [
+    "host",
+    "port",
+    "user",
+    "password",
+    "dbname",
+    "sslmode",
+    "sslrootcert",
+    "sslcert",
+    "sslkey",
+    "connect_timeout",
+    "application_name",
+    "options",
+    "search_path",
+];
+/// Errors that the content of one event causes, such as a NUL character.
+const REJECTIONS: [SqlState; 3] = [
+    SqlState::CHARACTER_NOT_IN_REPERTOIRE,
+    SqlState::UNTRANSLATABLE_CHARACTER,
+    SqlState::PROGRAM_LIMIT_EXCEEDED,
+];
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Settings {
+    config: Config,
+    connect_timeout: Duration,
+    /// A validated identifier, which is safe to insert into statements.
+    table: String,
+    format: Format,
+}
+
+pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> {
+    let parameters = connection_string::parse(&values.require(CONNECTION_KEY)?);
+    let parameters = parameters.ok_or_else(|| {
+        invalid(
+            CONNECTION_KEY,
+            "must be NAME=VALUE pairs or a postgres:// URL",
+        )
+    })?;
+    // The name is not quoted in the error: it may be a part of a password with a space.
+    if !parameters
+        .keys()
+        .all(|name| PARAMETERS.contains(&name.as_str()))
+    {
+        let problem = format!("supports only the parameters {}", PARAMETERS.join(", "));
+        return Err(invalid(CONNECTION_KEY, problem));
+    }
+    let table = values.require("table")?;
+    if !is_table_name(&table) {
+        return Err(invalid(
+            "table",
+            "must be an SQL identifier, optionally with a schema",
+        ));
+    }
+    values.number("max_open_connections", u32::MAX)?;
+    let format = Format::parse(values)?;
+    parse_parameters(Values(&|name| parameters.get(name).cloned()), table, format)
+        .map_err(|error| invalid(CONNECTION_KEY, format!("{} {}", error.key, error.problem)))
+}
+
+fn parse_parameters(
+    parameters: Values<'_>,
+    table: String,
+    format: Format,
+) -> Result<BrokerSettings, SettingError> {
+    let host = parameters.get("host");
+    let port = match parameters.number("port", u16::MAX)? {
+        0 => 5432,
+        port => port,
+    };
+    let address = Address::new("host", host.as_deref().unwrap_or("localhost"), port)?;
+    let (ssl_mode, tls) = parse_tls(parameters)?;
+    let name = parameters.get("application_name");
+    let mut config = Config::new();
+    config
+        .user(parameters.require("user")?)
+        .application_name(name.as_deref().unwrap_or(CLIENT_NAME))
+        .ssl_mode(ssl_mode);
+    if let Some(password) = parameters.get("password") {
+        config.password(password);
+    }
+    if let Some(database) = parameters.get("dbname") {
+        config.dbname(database);
+    }
+    let search_path = parameters.get("search_path");
+    let search_path =
+        search_path.map(|path| format!("-c search_path={}", path.replace(' ', "\\ ")));
+    let options: Vec<String> = parameters
+        .get("options")
+        .into_iter()
+        .chain(search_path)
+        .collect();
+    if !options.is_empty() {
+        config.options(options.join(" "));
+    }
+    let protocol = Protocol::Postgres(Settings {
+        config,
+        connect_timeout: match parameters.number("connect_timeout", u32::MAX)? {
+            0 => CONNECT_TIMEOUT,
+            seconds => Duration::from_secs(seconds.into()),
+        },
+        table,
+        format,
+    });
+    let is_tls = ssl_mode == SslMode::Require;
+    Ok(BrokerSettings::new(vec![address], is_tls, tls, protocol))
+}
+
+fn parse_tls(parameters: Values<'_>) -> Result<(SslMode, TlsSettings), SettingError> {
+    // The default is that of MinIO's driver, not libpq's `prefer`.
+    let name = parameters.get("sslmode");
+    let (mode, must_verify) = match name.as_deref().unwrap_or("require") {
+        "disable" => (SslMode::Disable, false),
+        "prefer" => (SslMode::Prefer, false),
+        "require" => (SslMode::Require, false),
+        "verify-ca" | "verify-full" => (SslMode::Require, true),
+        _ => {
+            let problem = "must be disable, prefer, require, verify-ca or verify-full";
+            return Err(invalid("sslmode", problem));
+        }
+    };
+    let mut tls = TlsSettings::parse(parameters, ["sslcert", "sslkey"], mode != SslMode::Disable)?;
+    tls.ca_file = SettingFile::from_values(parameters, "sslrootcert");
+    tls.skip_verify = !must_verify && tls.ca_file.is_none();
+    tls.skip_name = name.as_deref() != Some("verify-full");
+    let identity = tls
+        .identity
+        .iter_mut()
+        .flat_map(|(certificate, key)| [certificate, key]);
+    for file in identity.chain(&mut tls.ca_file) {
+        file.key = CONNECTION_KEY;
+    }
+    Ok((mode, tls))
+}
+
+/// Returns whether `text` is `[SCHEMA.]TABLE`, where each part is a plain or quoted identifier.
+fn is_table_name(text: &str) -> bool {
+    let is_identifier =
+        |part: &str| match part.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
+            Some(quoted) => !quoted.is_empty() && !quoted.contains(['"', '\0']),
+            None => {
+                part.starts_with(|first: char| first.is_alphabetic() || first == '_')
+                    && part
+                        .chars()
+                        .all(|letter| letter.is_alphanumeric() || "_$".contains(letter))
+            }
+        };
+    is_identifier(text) || text.splitn(2, '.').all(is_identifier)
+}
+
+pub(super) struct Writer {
+    settings: Settings,
+    client: Client,
+    /// Dropping it closes the socket.
+    _driver: JoinSet<Result<(), tokio_postgres::Error>>,
+}
+
+impl Settings {
+    pub(super) async fn connect(&self, address: &Address, dialer: Dialer) -> io::Result<Writer> {
+        let mut tls = MakeRustlsConnect::new(ClientConfig::clone(&dialer.tls));
+        let Ok(tls) = MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls, &address.host);
+        let connect = async {
+            let socket = Dialer::connect_tcp(address).await?;
+            let connected = self.config.connect_raw(socket, tls).await;
+            connected.map_err(client_error)
+        };
+        let (client, connection) = with_timeout(self.connect_timeout, connect).await?;
+        let mut driver = JoinSet::new();
+        driver.spawn(connection);
+        let writer = Writer {
+            settings: self.clone(),
+            client,
+            _driver: driver,
+        };
+        // An empty write verifies the table's columns and the user's privileges. The table is
+        // created only if that fails, because creating it needs more privileges.
+        let ready = match writer.write(&[]).await {
+            Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => {
+                writer.create_table().await
+            }
+            result => result,
+        };
+        ready.map_err(client_error).map(|()| writer)
+    }
+}
+
+impl Writer {
+    async fn create_table(&self) -> Result<(), tokio_postgres::Error> {
+        let columns = match self.settings.format {
+            Format::Namespace => "key VARCHAR PRIMARY KEY, value JSONB",
+            Format::Access => "event_time TIMESTAMP WITH TIME ZONE NOT NULL, event_data JSONB",
+        };
+        let table = &self.settings.table;
+        let statement = format!("CREATE TABLE IF NOT EXISTS {table} ({columns})");
+        self.client.batch_execute(&statement).await
+    }
+
+    /// Commits a window with one statement. The statement is unnamed, so that it also works
+    /// through a connection pooler.
+    async fn write(&self, window: &[&Message]) -> Result<(), tokio_postgres::Error> {
+        let (mut labels, mut documents, mut removed) = (Vec::new(), Vec::new(), Vec::new());
+        let Settings { table, format, .. } = &self.settings;
+        for message in window {
+            match format {
+                Format::Namespace if message.removes_entry() => {
+                    removed.push(&message.key);
+                    continue;
+                }
+                Format::Namespace => labels.push(&message.key),
+                Format::Access => labels.push(&message.event_time),
+            }
+            documents.push(String::from_utf8_lossy(&message.records()).into_owned());
+        }
+        let mut arrays: Vec<(&(dyn ToSql + Sync), Type)> =
+            vec![(&labels, Type::TEXT_ARRAY), (&documents, Type::TEXT_ARRAY)];
+        let statement = match format {
+            Format::Namespace => {
+                arrays.push((&removed, Type::TEXT_ARRAY));
+                format!(
+                    "WITH removed AS (DELETE FROM {table} WHERE key = ANY($3)) \
+                     INSERT INTO {table} (key, value) SELECT * FROM unnest($1, $2::jsonb[]) \
+                     ON CONFLICT (key) DO UPDATE SET value = EXCLUDED.value"
+                )
+            }
+            Format::Access => format!(
+                "INSERT INTO {table} (event_time, event_data) \
+                 SELECT * FROM unnest($1::timestamptz[], $2::jsonb[])"
+            ),
+        };
+        self.client
+            .execute_typed(&statement, &arrays)
+            .await
+            .map(drop)
+    }
+}
+
+impl Connection for Writer {
+    fn publish<'a>(
+        &'a mut self,
+        window: &'a [&Message],
+    ) -> BoxFuture<'a, io::Result<Vec<Outcome>>> {
+        Box::pin(async move {
+            let outcome = match self.write(window).await {
+                Ok(()) => Ok(()),
+                Err(error) => match error.as_db_error() {
+                    Some(cause) if REJECTIONS.contains(cause.code()) => {
+                        Err(SendError::Rejected(cause.message().to_owned()))
+                    }
+                    _ => return Err(client_error(error)),
+                },
+            };
+            Ok(vec![outcome; window.len()])
+        })
+    }
+}

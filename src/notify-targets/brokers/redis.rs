@@ -1,0 +1,122 @@
+//! Redis: a hash with a field per object, or a list with an element per event.
+
+use std::io;
+
+use futures_util::future::BoxFuture;
+use redis::aio::MultiplexedConnection;
+use redis::{AsyncConnectionConfig, RedisConnectionInfo};
+use serde_json::Value;
+use tokio::task::JoinSet;
+
+use super::{BrokerSettings, Connection, Dialer, Format, Protocol, client_error, parse_address};
+use crate::message::{Message, Outcome};
+use crate::tls::{IDENTITY_KEYS, TlsSettings};
+use crate::values::{Address, SettingError, Values, invalid};
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Settings {
+    key: String,
+    format: Format,
+    user: Option<String>,
+    password: Option<String>,
+}
+
+pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> {
+    let address = parse_address("address", &values.require("address")?, 6379)?;
+    let settings = Settings {
+        key: values.require("key")?,
+        format: Format::parse(values)?,
+        user: values.get("user"),
+        password: values.get("password"),
+    };
+    if settings.user.is_some() && settings.password.is_none() {
+        return Err(invalid("user", "requires password"));
+    }
+    let is_tls = values.flag("tls")?;
+    let tls = TlsSettings::parse(values, IDENTITY_KEYS, is_tls)?;
+    let protocol = Protocol::Redis(settings);
+    Ok(BrokerSettings::new(vec![address], is_tls, tls, protocol))
+}
+
+pub(super) struct Writer {
+    settings: Settings,
+    connection: MultiplexedConnection,
+    /// Dropping it closes the socket.
+    _driver: JoinSet<()>,
+}
+
+impl Settings {
+    pub(super) async fn connect(&self, address: &Address, dialer: Dialer) -> io::Result<Writer> {
+        let mut info = RedisConnectionInfo::default().set_skip_set_lib_name();
+        if let Some(user) = &self.user {
+            info = info.set_username(user);
+        }
+        if let Some(password) = &self.password {
+            info = info.set_password(password);
+        }
+        let config = AsyncConnectionConfig::new().set_response_timeout(None);
+        let socket = dialer.connect(address).await?;
+        let connected = MultiplexedConnection::new_with_config(&info, socket, config).await;
+        let (connection, task) = connected.map_err(client_error)?;
+        let mut driver = JoinSet::new();
+        driver.spawn(task);
+        Ok(Writer {
+            settings: self.clone(),
+            connection,
+            _driver: driver,
+        })
+    }
+}
+
+impl Connection for Writer {
+    fn publish<'a>(
+        &'a mut self,
+        window: &'a [&Message],
+    ) -> BoxFuture<'a, io::Result<Vec<Outcome>>> {
+        Box::pin(async move {
+            let (key, mut pipeline) = (&self.settings.key, redis::pipe());
+            for message in window {
+                match self.settings.format {
+                    Format::Access => pipeline.rpush(key, access_entry(message)),
+                    Format::Namespace if message.removes_entry() => {
+                        pipeline.hdel(key, &message.key)
+                    }
+                    Format::Namespace => pipeline.hset(key, &message.key, message.records()),
+                };
+            }
+            // Error replies, such as OOM and READONLY, concern the server and not one message.
+            let replies = pipeline.exec_async(&mut self.connection).await;
+            replies.map_err(client_error)?;
+            Ok(vec![Ok(()); window.len()])
+        })
+    }
+
+    fn verify(&mut self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let (key, mut command) = (&self.settings.key, redis::cmd("TYPE"));
+            let found = command.arg(key).query_async(&mut self.connection).await;
+            let found: String = found.map_err(client_error)?;
+            let expected = match self.settings.format {
+                Format::Namespace => "hash",
+                Format::Access => "list",
+            };
+            match found == "none" || found == expected {
+                true => Ok(()),
+                false => Err(io::Error::other(format!(
+                    "key {key} holds a {found}, but this format needs a {expected}: use another key"
+                ))),
+            }
+        })
+    }
+}
+
+fn access_entry(message: &Message) -> Vec<u8> {
+    let time = Value::from(message.event_time.as_str());
+    let tail = format!(r#"],"EventTime":{time}}}]"#);
+    [
+        br#"[{"Event":["#.as_slice(),
+        &message.record,
+        tail.as_bytes(),
+    ]
+    .concat()
+}

@@ -1,0 +1,44 @@
+//! Events, and the results of sending them.
+
+use bytes::Bytes;
+use serde_json::Value;
+
+/// One event to deliver.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Message {
+    /// The event type, such as `s3:ObjectCreated:Put`.
+    pub event_name: String,
+    /// `BUCKET/OBJECT`, not URL-encoded. Messages with the same key are delivered in order.
+    pub key: String,
+    /// The record's `eventTime`, in RFC 3339 format.
+    pub event_time: String,
+    /// The JSON object of one element of `Records` in an S3 event.
+    pub record: Bytes,
+}
+
+impl Message {
+    /// Returns the JSON document that webhooks and message brokers receive.
+    pub(crate) fn payload(&self) -> Vec<u8> {
+        let name = Value::from(self.event_name.as_str());
+        let key = Value::from(self.key.as_str());
+        let head = format!(r#"{{"EventName":{name},"Key":{key},"Records":["#);
+        [head.as_bytes(), &self.record, b"]}"].concat()
+    }
+}
+
+/// The reason why a message was not delivered. It contains no secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum SendError {
+    /// The target did not acknowledge the message, but may have received it. Retry later.
+    ///
+    /// This includes every failure that a change of configuration can fix, such as a wrong
+    /// password or a missing topic.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The target does not accept this particular message, for example because of its size.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+/// The result of sending one message.
+pub(crate) type Outcome = Result<(), SendError>;

@@ -1,0 +1,151 @@
+//! Posts each event to an HTTP endpoint.
+
+use std::io;
+use std::sync::OnceLock;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
+use http::{HeaderValue, Method, Request, StatusCode, Uri};
+use http_client::Client;
+use rustls::ClientConfig;
+use tokio::sync::Semaphore;
+use url::{Position, Url};
+
+use crate::message::{Message, Outcome, SendError};
+use crate::target::{SEND_TIMEOUT, Transport, unavailable};
+use crate::tls::{IDENTITY_KEYS, TlsSettings};
+use crate::values::{Address, SettingError, Values, invalid, percent_decode};
+
+/// The maximum number of concurrent requests. Each has its own keep-alive connection.
+const REQUESTS_MAX: usize = 32;
+/// Statuses that concern one event. 400 is not among them: many servers return it for every
+/// request, for example when plain HTTP reaches their TLS port.
+const REJECTIONS: [StatusCode; 2] = [
+    StatusCode::PAYLOAD_TOO_LARGE,
+    StatusCode::UNPROCESSABLE_ENTITY,
+];
+
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) struct WebhookSettings {
+    pub(crate) address: Address,
+    /// The endpoint without its user and password.
+    uri: Uri,
+    authorization: Option<HeaderValue>,
+    tls: TlsSettings,
+}
+
+impl WebhookSettings {
+    pub(crate) fn parse(values: Values<'_>) -> Result<Self, SettingError> {
+        let url = values.url("endpoint", &["http", "https"])?;
+        let location = &url[Position::BeforeHost..Position::AfterQuery];
+        let uri = format!("{}://{location}", url.scheme()).parse();
+        Ok(Self {
+            address: Address::from_url("endpoint", &url, 80)?,
+            uri: uri.map_err(|_| invalid("endpoint", "must be a valid URL"))?,
+            authorization: parse_authorization(values, &url)?,
+            tls: TlsSettings::parse(values, IDENTITY_KEYS, url.scheme() == "https")?,
+        })
+    }
+}
+
+fn parse_authorization(values: Values<'_>, url: &Url) -> Result<Option<HeaderValue>, SettingError> {
+    let header = match values.get("auth_token") {
+        Some(token) if token.trim().contains(' ') => token,
+        Some(token) => format!("Bearer {}", token.trim()),
+        None if url.username().is_empty() && url.password().is_none() => return Ok(None),
+        None => {
+            let credentials = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+            format!("Basic {}", STANDARD.encode(percent_decode(&credentials)))
+        }
+    };
+    let mut header = HeaderValue::from_str(&header)
+        .map_err(|_| invalid("auth_token", "must not contain control characters"))?;
+    header.set_sensitive(true);
+    Ok(Some(header))
+}
+
+pub(crate) struct Webhook {
+    settings: WebhookSettings,
+    tls: ClientConfig,
+    client: Client,
+    requests: Semaphore,
+}
+
+impl Webhook {
+    pub(crate) fn new(settings: WebhookSettings, tls: ClientConfig) -> Result<Self, SettingError> {
+        let tls = settings.tls.apply(tls)?;
+        let client = Client::new(tls.clone(), SEND_TIMEOUT);
+        Ok(Self {
+            settings,
+            tls,
+            client: client.map_err(|error| invalid("endpoint", error.to_string()))?,
+            requests: Semaphore::new(REQUESTS_MAX),
+        })
+    }
+
+    fn request(&self, method: Method, body: Vec<u8>) -> io::Result<Request<Bytes>> {
+        let mut request = Request::builder()
+            .method(method)
+            .uri(self.settings.uri.clone())
+            .header(CONTENT_TYPE, "application/json")
+            .header(USER_AGENT, concat!("sarsen/", env!("CARGO_PKG_VERSION")));
+        if let Some(authorization) = &self.settings.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        request.body(body.into()).map_err(io::Error::other)
+    }
+
+    /// Posts a message, unless `failure` is set by the time that a connection is free. Returns
+    /// `None` if there is no response, and then `failure` holds a reason.
+    async fn post(&self, message: &Message, failure: &OnceLock<String>) -> Option<StatusCode> {
+        let _permit = self.requests.acquire().await;
+        if failure.get().is_some() {
+            return None;
+        }
+        let post = async {
+            let request = self.request(Method::POST, message.payload())?;
+            self.client.send(request).await
+        };
+        let record = |error: &io::Error| drop(failure.set(error.to_string()));
+        post.await.inspect_err(record).ok()
+    }
+}
+
+impl Transport for Webhook {
+    fn check(&self) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move {
+            let client = Client::new(self.tls.clone(), SEND_TIMEOUT)?;
+            // An endpoint that accepts only POST may return any other status for HEAD.
+            match client.send(self.request(Method::HEAD, Vec::new())?).await? {
+                StatusCode::UNAUTHORIZED => Err(io::Error::other(
+                    "the webhook returned 401 Unauthorized: check auth_token",
+                )),
+                _ => Ok(()),
+            }
+        })
+    }
+
+    fn send<'a>(&'a self, window: &'a [&Message]) -> BoxFuture<'a, io::Result<Vec<Outcome>>> {
+        Box::pin(async move {
+            let failure = OnceLock::new();
+            let posts = window.iter().map(|message| self.post(message, &failure));
+            let statuses = join_all(posts).await;
+            let failure = failure.into_inner().unwrap_or_default();
+            if statuses.iter().all(Option::is_none) {
+                return Err(io::Error::other(failure));
+            }
+            let outcome = |status: Option<StatusCode>| match status {
+                Some(status) if status.is_success() => Ok(()),
+                Some(status) if REJECTIONS.contains(&status) => Err(SendError::Rejected(format!(
+                    "the webhook returned {status}"
+                ))),
+                Some(status) => unavailable(format!("the webhook returned {status}")),
+                None => unavailable(&failure),
+            };
+            Ok(statuses.into_iter().map(outcome).collect())
+        })
+    }
+}
