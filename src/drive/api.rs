@@ -114,7 +114,11 @@ impl Record {
     /// Returns the level that a release must support to read this record.
     pub fn format_level(&self) -> FormatLevel {
         let first = self.metadata.first().copied();
-        first.map_or(FormatLevel::INITIAL, FormatLevel)
+        let level = first.map_or(FormatLevel::INITIAL, FormatLevel);
+        match self.header.foreign {
+            Some(_) => level.max(FormatLevel::DATA_SERVICES),
+            None => level,
+        }
     }
 }
 
@@ -147,11 +151,14 @@ pub struct CommitAck {
 /// Selects which records of a key to read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VersionSelector {
-    /// The newest versions, down to and including the first that is marked committed and is not a
-    /// tombstone. This is enough to determine the current version.
+    /// The newest versions, down to and including the first that is marked committed and is neither
+    /// late nor a tombstone. This is enough to determine the current version.
     Latest,
     /// All records of the version that was created at this sequence number.
     CreatedAt(SequenceNumber),
+    /// All records of the version with this ID, whenever they were created. Visits the key's whole
+    /// history, and needs [`FormatLevel::DATA_SERVICES`].
+    Id(SequenceNumber),
     /// All records of the null version.
     Null,
     /// All records.
@@ -167,11 +174,22 @@ impl VersionSelector {
     /// A scan may skip the rest of a common prefix only after such a key.
     pub fn is_listed(self, newest: &RecordHeader) -> bool {
         match newest.kind {
-            RecordKind::Object => true,
+            RecordKind::Object => self == Self::All || !newest.is_late(),
             RecordKind::DeleteMarker => self == Self::All,
             RecordKind::Tombstone => false,
         }
     }
+}
+
+/// Returns the position of the record that a lookup probably returns, among headers in index order.
+pub(crate) fn likely_result<'a>(headers: impl Iterator<Item = &'a RecordHeader>) -> Option<usize> {
+    let mut live = headers
+        .enumerate()
+        .filter(|(_, header)| header.kind != RecordKind::Tombstone)
+        .peekable();
+    let newest = live.peek().copied();
+    let found = live.find(|(_, header)| !header.is_late()).or(newest);
+    found.map(|(position, _)| position)
 }
 
 /// A response stops including inline frames once they total this many bytes, because a version
@@ -201,7 +219,7 @@ pub struct DriveRecord {
     pub committed: bool,
     /// The full record, with file IDs and metadata.
     ///
-    /// Present for the newest object or delete marker, which is the likely result, and for every
+    /// Present for the object or delete marker that is the likely result, and for every
     /// record selected by `VersionSelector::Exact` or `VersionSelector::All`. With `All`, a damaged
     /// record is returned with its header only. With other selectors it fails the request.
     pub record: Option<Arc<Record>>,

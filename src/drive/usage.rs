@@ -1,10 +1,11 @@
 //! Bucket usage counters, and the rule by which the records of a key contribute to them.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 use std::time::Duration;
 
-use types::{BucketId, RecordHeader, RecordKind, SequenceNumber, VersionId};
+use types::{BucketId, RecordHeader, RecordKind, SequenceNumber, VersionId, sort_versions};
 
 use crate::distribution::ObjectDistribution;
 use crate::record_key::KeySpace;
@@ -85,7 +86,9 @@ pub(crate) struct KeyUsage {
     last_version: Option<SequenceNumber>,
     /// The newest record of the null version, whose records are not adjacent.
     null: Option<RecordHeader>,
+    /// The last version to be created, among those that are not late.
     current: Option<RecordHeader>,
+    late: Vec<RecordHeader>,
     /// Objects and delete markers, other than the null version.
     version_count: u64,
 }
@@ -114,7 +117,9 @@ impl KeyUsage {
         }
         self.version_count += has_id;
         let is_older = |current: RecordHeader| current.created_seq < header.created_seq;
-        if self.current.is_none_or(is_older) {
+        if header.is_late() {
+            self.late.push(*header);
+        } else if self.current.is_none_or(is_older) {
             self.current = Some(*header);
         }
     }
@@ -123,6 +128,12 @@ impl KeyUsage {
     pub(crate) fn finish(mut self, space: KeySpace) -> UsageCounters {
         if let Some(null) = self.null {
             self.add_version(&null);
+        }
+        if !self.late.is_empty() {
+            self.late.extend(self.current);
+            self.late.sort_by_key(|header| Reverse(header.created_seq));
+            sort_versions(&mut self.late, |header| header);
+            self.current = self.late.first().copied();
         }
         let mut counters = UsageCounters::default();
         let Some(current) = self.current else {

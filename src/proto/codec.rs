@@ -176,6 +176,7 @@ impl From<&RecordHeader> for proto::RecordHeader {
             class: header.class.to_proto(),
             location: header.location.to_proto(),
             data_id: Some(header.data_id.to_bytes().into()),
+            foreign: header.foreign.to_proto(),
         }
     }
 }
@@ -205,6 +206,7 @@ pub fn decode_header(header: &proto::RecordHeader) -> Option<RecordHeader> {
         class: Convert::from_proto(header.class)?,
         location: Convert::from_proto(header.location)?,
         data_id: header.data_id?.into(),
+        foreign: Convert::from_proto(header.foreign)?,
     })
 }
 
@@ -291,6 +293,7 @@ impl From<VersionSelector> for proto::VersionSelector {
             VersionSelector::CreatedAt(seq) => {
                 proto::version_selector::Selector::CreatedSeq(seq.into())
             }
+            VersionSelector::Id(id) => proto::version_selector::Selector::Id(id.into()),
             VersionSelector::Null => proto::version_selector::Selector::Null(true),
             VersionSelector::All => proto::version_selector::Selector::All(true),
             VersionSelector::Exact(created_seq, seq) => {
@@ -310,6 +313,7 @@ pub fn decode_selector(selector: Option<proto::VersionSelector>) -> Option<Versi
         proto::version_selector::Selector::CreatedSeq(seq) => {
             VersionSelector::CreatedAt(seq.into())
         }
+        proto::version_selector::Selector::Id(id) => VersionSelector::Id(id.into()),
         proto::version_selector::Selector::Null(_) => VersionSelector::Null,
         proto::version_selector::Selector::All(_) => VersionSelector::All,
         proto::version_selector::Selector::Exact(id) => {

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use drive::{RecordKey, VersionSelector};
 use quorum::DriveMask;
 use types::{
-    BucketId, DataLocation, Epoch, Etag, RecordHeader, RecordKind, SequenceNumber, StorageClass,
-    Timestamp, VersionId,
+    BucketId, DataLocation, Epoch, Etag, Foreign, ForeignOrigin, NanoTimestamp, RecordHeader,
+    RecordKind, SequenceNumber, StorageClass, Timestamp, VersionId,
 };
 
 use crate::{self as proto, bootstrap, codec};
@@ -138,6 +138,7 @@ convert! { [u8; 32], Bytes, |array| array.to_vec().into(), |bytes| bytes[..].try
 convert! { BucketId, u64, |id| id.as_u64(), |id| Some(Self::from_u64(id)) }
 convert! { Epoch, u64, |epoch| epoch.as_u64(), |epoch| Some(Self::from_u64(epoch)) }
 convert! { Timestamp, u64, |time| time.as_millis(), |ms| Some(Self::from_millis(ms)) }
+convert! { NanoTimestamp, u64, |time| time.as_nanos(), |nanos| Some(Self::from_nanos(nanos)) }
 convert! { SequenceNumber, proto::SequenceNumber, |seq| (*seq).into(), |seq| Some(seq.into()) }
 convert! {
     Duration, u64,
@@ -198,6 +199,20 @@ convert! {
         })
     }
 }
+convert! {
+    Foreign, proto::Foreign,
+    |foreign| proto::Foreign {
+        origin: foreign.origin.to_proto(),
+        nanos: foreign.nanos,
+        is_late: foreign.is_late,
+    },
+    |foreign| Some(Self {
+        origin: Convert::from_proto(foreign.origin)?,
+        nanos: NanoTimestamp::from_parts(Timestamp::default(), foreign.nanos)?.submilli_nanos(),
+        is_late: foreign.is_late,
+    })
+}
+convert_enum!(ForeignOrigin => proto::ForeignOrigin { Replica, Import });
 convert_enum!(RecordKind => proto::RecordKind { Object, DeleteMarker, Tombstone });
 convert_enum!(StorageClass => proto::StorageClass { Standard, Reduced });
 convert_enum!(DataLocation => proto::DataLocation { None, Inline, File, Parts });

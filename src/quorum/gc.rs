@@ -32,16 +32,24 @@ pub fn collectable_tombstones(
     versions: &[DecidedRecord],
     lease_epoch: Epoch,
 ) -> Vec<Vec<(SequenceNumber, SequenceNumber)>> {
+    let tombstones = versions.iter().filter(|version| version.is_tombstone());
+    // The number of records of each deleted version, on all drives together.
+    let mut copies: BTreeMap<_, usize> = tombstones.map(|it| (it.header.version, 0)).collect();
+    for record in (0..responses.drives()).flat_map(|drive_index| responses.records_of(drive_index))
+    {
+        copies
+            .entry(record.header.version)
+            .and_modify(|count| *count += 1);
+    }
     let is_due = |version: &&DecidedRecord| {
         let header = &version.header;
         let later =
             header.seq.epoch < lease_epoch || is_rule_disabled(ProtocolRule::CollectInLaterEpoch);
-        let is_alone = |drive_index: usize| {
-            responses
-                .version_records(drive_index, header.version)
-                .eq([header])
+        let is_alone = || {
+            copies.get(&header.version) == Some(&responses.drives())
+                && responses.drives_with(header).len() == responses.drives()
         };
-        version.is_tombstone() && later && (0..responses.drives()).all(is_alone)
+        version.is_tombstone() && later && is_alone()
     };
     let due: Vec<&DecidedRecord> = versions.iter().filter(is_due).collect();
     if due.is_empty() || responses.voters().len() < responses.drives() {

@@ -27,6 +27,11 @@ impl DecidedRecord {
         self.header.kind == RecordKind::Tombstone
     }
 
+    /// Returns whether no version that was created before this one can be the current version.
+    pub(crate) fn hides_earlier(&self) -> bool {
+        !self.is_tombstone() && !self.header.is_late()
+    }
+
     /// Returns whether the responses show the record on W drives, so that it may be marked as
     /// committed.
     pub fn on_write_quorum(&self) -> bool {
@@ -50,8 +55,8 @@ impl From<&MergedRecord> for DecidedRecord {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct History {
-    /// The newest record of each version, newest version first, including tombstones. If only the
-    /// current version was requested, the list ends with it.
+    /// The newest record of each version, in the order that clients see, including tombstones. If
+    /// only the current version was requested, the list may end anywhere after it.
     pub versions: Vec<DecidedRecord>,
     /// Records that never committed and are not superseded by a newer record of their version.
     pub void: Vec<RecordHeader>,

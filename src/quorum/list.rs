@@ -1,6 +1,8 @@
 //! Applies the read rule (rule 7) to each key of a listing.
 
-use types::{RecordHeader, RecordKind, VersionId};
+use std::collections::BTreeSet;
+
+use types::{RecordHeader, RecordKind, sort_versions};
 
 use crate::drive_mask::DriveMask;
 use crate::read::{ReadDecision, VersionsDecision, decide_read, decide_versions};
@@ -97,7 +99,8 @@ fn include_if_object(header: Option<&RecordHeader>) -> ListDecision<RecordHeader
     }
 }
 
-/// Fast path: all scans start with the same live record, which is marked or on W drives.
+/// Fast path: all scans start with the same live record, which is not late, and is marked or on W
+/// drives.
 fn unanimous_current<'a, I>(
     drives: usize,
     scans: &[Option<I>],
@@ -121,7 +124,8 @@ where
         copies += 1;
         committed |= marked;
     }
-    let header = header.filter(|header| header.kind != RecordKind::Tombstone)?;
+    let header =
+        header.filter(|header| header.kind != RecordKind::Tombstone && !header.is_late())?;
     let quorum = drives - drives / 2;
     (copies >= quorum && (committed || is_write_quorum(header, scanned_drives(scans))))
         .then(|| include_if_object(Some(header)))
@@ -134,13 +138,14 @@ where
 {
     let mut iters: Vec<I> = scans.iter().flatten().cloned().collect();
     let copies = iters.len();
-    let (mut versions, mut last, mut null) = (Vec::new(), None, false);
+    let (mut versions, mut last, mut recreatable) = (Vec::new(), None, BTreeSet::new());
     if copies < drives - drives / 2 {
         return None;
     }
     loop {
         let mut records = iters.iter_mut().map(Iterator::next);
         let Some((header, mut committed)) = records.next()? else {
+            sort_versions(&mut versions, |header| header);
             return records.all(|record| record.is_none()).then_some(versions);
         };
         for record in records {
@@ -150,10 +155,8 @@ where
             }
             committed |= also_committed;
         }
-        let is_null = header.version == VersionId::Null;
-        let duplicate =
-            last.replace(header.created_seq) == Some(header.created_seq) || null && is_null;
-        null |= is_null;
+        let duplicate = last.replace(header.created_seq) == Some(header.created_seq)
+            || !header.has_native_id() && !recreatable.insert(header.version);
         if duplicate || !(committed || is_write_quorum(header, scanned_drives(scans))) {
             return None;
         }

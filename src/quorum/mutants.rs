@@ -42,6 +42,12 @@ pub enum ProtocolRule {
     HealTakesKeyLock,
     /// Corruption is repaired rather than treated like a missing response.
     RepairCorruption,
+    /// A foreign version that ranks below the current one is flagged as late (decision 0066).
+    FlagLateVersions,
+    /// A read of the current version continues past late versions.
+    ReadPastLateVersions,
+    /// A foreign version that already exists is not created again.
+    ImportOnce,
 }
 
 #[cfg(feature = "mutants")]

@@ -1,6 +1,6 @@
 //! Unfenced reads, which any node may serve (rule 7).
 
-use types::{RecordHeader, SequenceNumber};
+use types::{SequenceNumber, sort_versions};
 
 use crate::drive_mask::DriveMask;
 use crate::history::{Candidate, CommitState, DecidedRecord, candidates, classify};
@@ -56,6 +56,8 @@ pub fn decide_read(responses: &QuorumResponses, selector: VersionSelector) -> Re
         return ReadDecision::Return(Some(DecidedRecord::from(record)));
     }
     let mut first = true;
+    // The highest-ranking version so far. All of them were late.
+    let mut best: Option<DecidedRecord> = None;
     for candidate in &view.candidates {
         let Some(record) = view.records.get(candidate.newest) else {
             continue;
@@ -65,11 +67,16 @@ pub fn decide_read(responses: &QuorumResponses, selector: VersionSelector) -> Re
         }
         let version = DecidedRecord::from(record);
         if !version.is_tombstone() {
-            return view.return_if_covered(Some(version));
+            best = best
+                .filter(|best| best.header.outranks(&version.header))
+                .or(Some(version));
+            if !version.header.is_late() || is_rule_disabled(ProtocolRule::ReadPastLateVersions) {
+                return view.return_if_reaching(best, version.header.created_seq);
+            }
         }
         first = false;
     }
-    view.return_if_covered(None)
+    view.return_if_reaching(best, SequenceNumber::ZERO)
 }
 
 /// Decides a read of all versions from responses to [`VersionSelector::All`].
@@ -93,6 +100,7 @@ pub fn decide_versions(responses: &QuorumResponses) -> VersionsDecision {
         versions.push(DecidedRecord::from(record));
     }
     versions.retain(|version| !version.is_tombstone());
+    sort_versions(&mut versions, |version| &version.header);
     VersionsDecision::Return(versions)
 }
 
@@ -139,6 +147,8 @@ struct ReadView<'a> {
     selector: VersionSelector,
     records: Vec<MergedRecord>,
     candidates: Vec<Candidate>,
+    /// The void ones among `records`.
+    void: Vec<MergedRecord>,
 }
 
 impl<'a> ReadView<'a> {
@@ -149,7 +159,11 @@ impl<'a> ReadView<'a> {
         let records = responses.merge(selector).map_err(|_| ViewError::Conflict)?;
         let states = classify(&records);
         let candidates = candidates(&records, &states);
+        let classified = records.iter().zip(&states);
+        let void = classified.filter(|(_, state)| **state == CommitState::Void);
+        let void = void.map(|(record, _)| *record).collect();
         Ok(Self {
+            void,
             responses,
             selector,
             records,
@@ -168,7 +182,7 @@ impl<'a> ReadView<'a> {
     fn is_unanimous(&self, record: &MergedRecord) -> bool {
         self.responses
             .voters_covering(self.selector, record.header.created_seq)
-            .without(self.newest_on(&record.header))
+            .without(self.newest_on(record))
             .is_empty()
     }
 
@@ -181,13 +195,14 @@ impl<'a> ReadView<'a> {
             || is_rule_disabled(ProtocolRule::NoGapInHistory)
     }
 
-    /// Returns the drives on which the record is the newest of its version.
-    fn newest_on(&self, header: &RecordHeader) -> DriveMask {
-        let newest = |drive_index: &usize| {
-            let records = self.responses.version_records(*drive_index, header.version);
-            records.max_by_key(|record| record.seq) == Some(header)
+    /// Returns the drives on which a candidate's record is the newest of its version. Only void
+    /// records can be newer.
+    fn newest_on(&self, record: &MergedRecord) -> DriveMask {
+        let is_newer = |void: &&MergedRecord| {
+            void.header.version == record.header.version && void.header.seq > record.header.seq
         };
-        self.responses.responded().iter().filter(newest).collect()
+        let newer = self.void.iter().filter(is_newer);
+        newer.fold(record.drives, |drives, void| drives.without(void.drives))
     }
 
     /// Chooses the next step for a record that cannot be served yet.
@@ -199,7 +214,7 @@ impl<'a> ReadView<'a> {
     ) -> ReadDecision {
         let decided = candidate.state == CommitState::Committed;
         let reread_drive = self
-            .newest_on(&record.header)
+            .newest_on(record)
             .intersection(self.responses.voters())
             .first();
         if let (true, true, Some(drive_index)) =
@@ -223,26 +238,29 @@ impl<'a> ReadView<'a> {
     ///
     /// It does not for an update of an existing version, because the drive may have missed a
     /// version created in between. Nor does it for a tombstone if other versions exist, because one
-    /// drive cannot decide those.
+    /// drive cannot decide those, or for a late version, which those may outrank.
     fn can_reread(&self, record: &MergedRecord) -> bool {
         let newest = self
             .records
             .iter()
             .all(|other| other.header.seq <= record.header.seq);
         let alone = self.candidates.len() == 1 || !DecidedRecord::from(record).is_tombstone();
-        newest && alone && (record.creates_version() || self.selects_one_version())
-    }
-
-    fn selects_one_version(&self) -> bool {
-        matches!(
-            self.selector,
-            VersionSelector::CreatedAt(_) | VersionSelector::Null
-        )
+        let is_current = record.creates_version() && !record.header.is_late();
+        newest && alone && (is_current || self.selector.is_single_version())
     }
 
     /// Returns `version` as the result if a read quorum of responses reaches back to it.
     fn return_if_covered(&self, version: Option<DecidedRecord>) -> ReadDecision {
         let oldest = version.map_or(SequenceNumber::ZERO, |version| version.header.created_seq);
+        self.return_if_reaching(version, oldest)
+    }
+
+    /// Returns `version` as the result if a read quorum of responses reaches back to `oldest`.
+    fn return_if_reaching(
+        &self,
+        version: Option<DecidedRecord>,
+        oldest: SequenceNumber,
+    ) -> ReadDecision {
         if self.responses.voters_covering(self.selector, oldest).len()
             < self.responses.read_quorum()
         {
@@ -254,6 +272,8 @@ impl<'a> ReadView<'a> {
 
 #[cfg(test)]
 mod tests {
+    use types::RecordHeader;
+
     use super::*;
     use crate::testing::{
         deleted, marked, marker, null, seq_at, unmarked, updated, versioned, votes,

@@ -1,7 +1,7 @@
 //! The recovery read, with which a leaseholder resolves interrupted writes on its first access to a
 //! key in an epoch (rule 3).
 
-use types::{RecordHeader, SequenceNumber};
+use types::{RecordHeader, SequenceNumber, sort_versions};
 
 use crate::drive_mask::DriveMask;
 use crate::history::{
@@ -119,16 +119,27 @@ fn decide(
         }
         let version = DecidedRecord::from(record);
         versions.push(version);
-        if selector == VersionSelector::Current && !version.is_tombstone() {
+        if selector == VersionSelector::Current && version.hides_earlier() {
             oldest = version.header.created_seq;
             break;
         }
     }
+    sort_versions(&mut versions, |version| &version.header);
     if responses.voters_covering(selector, oldest).len() < responses.read_quorum() {
         return RecoveryDecision::ReadAllVersions;
     }
+    RecoveryDecision::Decided(to_history(selector, &records, &states, versions))
+}
+
+/// Returns the history that consists of the decided `versions`.
+fn to_history(
+    selector: VersionSelector,
+    records: &[MergedRecord],
+    states: &[CommitState],
+    versions: Vec<DecidedRecord>,
+) -> History {
     let in_state = |state: CommitState| {
-        let states = states.iter().zip(&records);
+        let states = states.iter().zip(records);
         states
             .filter(move |(actual, _)| **actual == state)
             .map(|(_, record)| record)
@@ -149,12 +160,12 @@ fn decide(
         .max();
     let prev = matches!(selector, VersionSelector::Current | VersionSelector::All)
         .then_some(newest_created.unwrap_or(SequenceNumber::ZERO));
-    RecoveryDecision::Decided(History {
+    History {
         versions,
         void,
         presumed: Vec::new(),
         prev,
-    })
+    }
 }
 
 /// Returns whether the record has fewer than W copies even if every drive that may have it does
@@ -207,11 +218,7 @@ fn resolve_undecided(
     // Responses for a single version do not show the versions that exclude it. An older record of
     // the same version proves nothing either: it may have another `created_seq`, or be the remnant
     // of a collection.
-    let single_version = matches!(
-        selector,
-        VersionSelector::CreatedAt(_) | VersionSelector::Null
-    );
-    if single_version {
+    if selector.is_single_version() {
         RecoveryDecision::ReadAllVersions
     } else if can_recommit {
         RecoveryDecision::Recommit {

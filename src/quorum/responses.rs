@@ -21,10 +21,12 @@ pub struct ReplicaRecord {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum VersionSelector {
     /// The current version. Each drive returns versions from the newest up to and including the
-    /// first that is marked as committed and is not a tombstone.
+    /// first that is marked as committed and is neither late nor a tombstone.
     Current,
     /// All records of the version created at this sequence number.
     CreatedAt(SequenceNumber),
+    /// All records of the version with this ID, whenever they were created.
+    Id(SequenceNumber),
     /// All records of the null version.
     Null,
     /// All records of all versions.
@@ -32,11 +34,17 @@ pub enum VersionSelector {
 }
 
 impl VersionSelector {
+    /// Returns whether the responses show nothing about other versions.
+    pub(crate) fn is_single_version(self) -> bool {
+        !matches!(self, Self::Current | Self::All)
+    }
+
     /// Returns whether the record belongs to a selected version.
     fn matches(self, header: &RecordHeader) -> bool {
         match self {
             Self::Current | Self::All => true,
             Self::CreatedAt(created_seq) => header.created_seq == created_seq,
+            Self::Id(id) => header.version == VersionId::Versioned(id),
             Self::Null => header.version == VersionId::Null,
         }
     }
@@ -149,25 +157,6 @@ impl QuorumResponses {
         (0..self.drives()).filter(holds).collect()
     }
 
-    /// Returns a drive's records of one version.
-    ///
-    /// Histories can be long, so this uses binary search. Only the null version needs a full scan,
-    /// because it can be created more than once.
-    pub(crate) fn version_records(
-        &self,
-        drive_index: usize,
-        version: VersionId,
-    ) -> impl Iterator<Item = &RecordHeader> {
-        let records = match version {
-            VersionId::Null => self.records_of(drive_index),
-            VersionId::Versioned(created_seq) => {
-                records_created_at(self.records_of(drive_index), created_seq)
-            }
-        };
-        let headers = records.iter().map(|record| &record.header);
-        headers.filter(move |header| header.version == version)
-    }
-
     /// Returns whether a read quorum has voted.
     pub(crate) fn has_quorum(&self) -> bool {
         self.voters().len() >= self.read_quorum()
@@ -268,11 +257,12 @@ fn records_created_at(records: &[ReplicaRecord], created_seq: SequenceNumber) ->
 }
 
 /// Returns where a response to [`VersionSelector::Current`] may have stopped: the `created_seq` of
-/// its oldest version, if that is marked as committed and is not a tombstone.
+/// its oldest version, if that is marked as committed and is neither late nor a tombstone.
 fn response_cutoff(records: &[ReplicaRecord]) -> Option<SequenceNumber> {
     let created_seq = records.last()?.header.created_seq;
     let newest = records_created_at(records, created_seq).first()?;
-    (newest.committed && newest.header.kind != RecordKind::Tombstone).then_some(created_seq)
+    let is_final = newest.header.kind != RecordKind::Tombstone && !newest.header.is_late();
+    (newest.committed && is_final).then_some(created_seq)
 }
 
 /// Returns a sequence number that more than one record uses, if any.

@@ -67,6 +67,7 @@ impl HeaderBuilder {
             class: StorageClass::Standard,
             location: DataLocation::Inline,
             data_id: DataId::from_bytes(seq.to_bytes()),
+            foreign: None,
         }
     }
 }

@@ -66,7 +66,7 @@ impl ErasureSet {
     ///
     /// This is the last step of every visible change. The record gets the lease's next sequence
     /// number, unless it already has one from this lease. A `created_seq` of zero means that the
-    /// record creates a new version.
+    /// record creates a new version, and a version ID of zero that it takes its `created_seq`.
     pub(crate) async fn commit(
         self: &Arc<Self>,
         guard: KeyGuard,
@@ -85,7 +85,7 @@ impl ErasureSet {
         let is_new_version = header.created_seq == SequenceNumber::ZERO;
         if is_new_version {
             header.created_seq = header.seq;
-            if header.version != VersionId::Null {
+            if header.version == VersionId::Versioned(SequenceNumber::ZERO) {
                 header.version = VersionId::Versioned(header.seq);
             }
         }

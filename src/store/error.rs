@@ -28,6 +28,9 @@ pub enum Error {
     /// A precondition on the current version does not hold.
     #[error("a precondition failed")]
     PreconditionFailed,
+    /// The ID of a foreign version belongs to another version.
+    #[error("another version has the same ID")]
+    VersionConflict,
     /// A retention or legal hold forbids the change.
     #[error("the version is protected by object lock")]
     ObjectLocked,

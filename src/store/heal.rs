@@ -15,6 +15,7 @@ mod parts;
 pub(crate) mod scan;
 mod scope;
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,9 +33,7 @@ use quorum::{
     ShardHealth, decide_recovery_presuming, is_rule_disabled,
 };
 use tokio::time::{Instant, timeout};
-use types::{
-    BucketId, DataLocation, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, VersionId,
-};
+use types::{BucketId, DataLocation, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot};
 
 use crate::commit::recovery::{lacks_shards, recover_key};
 use crate::commit::replicate_record;
@@ -211,16 +210,19 @@ fn all_responses_intact(responses: &DriveResponses) -> bool {
     by_drive.all(|records| records.as_ref().is_some_and(all_records_intact))
 }
 
-/// Returns whether a drive still has a null version that a record with a lower `created_seq`
-/// superseded.
+/// Returns whether a drive still has a null or foreign version that a record with a lower
+/// `created_seq` superseded.
 ///
 /// That version may never have committed, yet it sorts first in the drive's index. Below a commit
 /// floor it would be mistaken for the current version.
 fn is_shadowed(votes: &QuorumResponses, history: &History) -> bool {
-    let mut headers = history.versions.iter().map(|version| version.header);
-    let null = headers.find(|header| header.version == VersionId::Null);
+    let headers = history.versions.iter().map(|version| version.header);
+    let recreatable = headers.filter(|header| !header.has_native_id());
+    let created: BTreeMap<_, _> = recreatable.map(|it| (it.version, it.created_seq)).collect();
     let shadows = |record: &RecordHeader| {
-        null.is_some_and(|it| it.version == record.version && it.created_seq < record.created_seq)
+        created
+            .get(&record.version)
+            .is_some_and(|it| *it < record.created_seq)
     };
     let mut drive_indices = votes.responded().iter();
     drive_indices.any(|drive_index| {

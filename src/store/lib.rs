@@ -32,7 +32,7 @@
 //! | `metadata_update` | Tag, lock and envelope changes of versions and uploads |
 //! | `multipart` | Uploads and their parts within a set |
 //! | `list` | Index scans and listings |
-//! | `object` | Lookup, put, delete and object lock within a set |
+//! | `object` | Lookup, put, delete, object lock and foreign versions within a set |
 //! | `commit` | Quorum commits and recovery reads |
 //! | `shards` | Staging and reading of shards |
 //! | `set` | The drives, leases, locks and queues of an erasure set |
@@ -90,6 +90,7 @@ pub use heal::scan::{HealScan, ScanStats};
 pub use list::versions::{ListedVersion, VersionsPage, VersionsRequest};
 pub use list::{ListItem, ListPage, ListRequest};
 pub use multipart::Upload;
+pub use protocol::foreign::{ForeignMetadata, ForeignRemoval, ForeignVersion};
 pub use protocol::heal::{
     DamageKind, DamagedVersion, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
 };

@@ -7,12 +7,12 @@ use drive::KeySpace;
 use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId};
 
 use crate::commit::CommitPayload;
-use crate::commit::recovery::{RecoveredKey, WaitFor, recover_key};
+use crate::commit::recovery::{RecoveredKey, WaitFor};
 use crate::commit::reencode::{needs_reencoding, reencode_in_place};
 use crate::commit::rewrite::{check_extents_readable, reusing_files};
 use crate::error::Error;
 use crate::multipart::SetUploads;
-use crate::object::get::{not_found_error, selector_for};
+use crate::object::get::not_found_error;
 use crate::protocol::write::MetadataUpdate;
 use crate::record::location::{KeyLocation, UploadLocation};
 use crate::record::metadata::ObjectMetadata;
@@ -37,12 +37,13 @@ impl ErasureSet {
                 .upload_state_with(&upload_loc, &guard, WaitFor::All)
                 .await?;
         }
-        let selector = selector_for(version);
+        let recovered = self.recover_requested(&guard, loc, version).await?;
+        recovered.require_proof()?;
         let RecoveredKey {
             lease,
             history,
             responses,
-        } = recover_key(self, &guard, &loc.record_key, loc.slot, selector).await?;
+        } = recovered;
         let header = history.current().map(|current| current.header);
         let header = header.ok_or_else(|| not_found_error(version))?;
         if header.kind == RecordKind::DeleteMarker {
@@ -71,6 +72,12 @@ impl ErasureSet {
         let mut metadata = ObjectMetadata::decode(&record.metadata)?;
         self.check_lock_update(loc, metadata.lock, update)?;
         update.apply(&mut metadata)?;
+        self.record_change_time(&header, update, &mut metadata.changed);
+        if let MetadataUpdate::Foreign(foreign) = update
+            && !self.merge_foreign(loc, &header, foreign, &mut metadata)?
+        {
+            return Ok(header.version);
+        }
         record.metadata = metadata.encode();
         self.commit(guard, lease, payload).await?;
         Ok(header.version)

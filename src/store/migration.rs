@@ -14,6 +14,7 @@ use drive::{KeySpace, RecordKey, Scan, VersionSelector};
 use quorum::ListDecision;
 use types::{
     BucketId, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, Timestamp, VersionId,
+    sort_versions,
 };
 
 use crate::commit::recovery::{RecoveredKey, UNDECIDABLE, WaitFor, recover_key_presuming};
@@ -274,6 +275,7 @@ impl<'a> MigrationSide<'a> {
         // version without the newer ones.
         let mut versions = [hidden, &self.live_versions()].concat();
         versions.sort_by_key(|header| Reverse(header.created_seq));
+        sort_versions(&mut versions, |header| header);
         self.delete_versions(&versions).await?;
         match created_seq {
             Some(created_seq) => self.write_barrier(created_seq).await,

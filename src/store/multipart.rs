@@ -537,6 +537,7 @@ impl<'a> SetUploads<'a> {
             extents,
             required_checksum: None,
             has_tagged_id: false,
+            foreign_upload: None,
             ..upload.metadata.clone()
         };
         let change = WriteParams {

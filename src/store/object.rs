@@ -1,6 +1,7 @@
 //! Operations on one object within its erasure set. Changes run on the leaseholder.
 
 mod delete;
+pub(crate) mod foreign;
 pub(crate) mod get;
 pub(crate) mod lock;
 mod put;

@@ -1,6 +1,7 @@
 //! The parameters and results of operations, and the messages that carry them to a leaseholder.
 
 pub(crate) mod codec;
+pub(crate) mod foreign;
 pub(crate) mod heal;
 pub(crate) mod messages;
 pub(crate) mod preconditions;

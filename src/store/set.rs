@@ -251,7 +251,7 @@ impl ErasureSet {
                 standard: config.standard,
                 reduced: config.reduced,
             }),
-            leaseholder: Leaseholder::new(config.membership),
+            leaseholder: Leaseholder::new(config.deployment, config.membership),
             codecs: parking_lot::Mutex::new(Vec::new()),
             nodes: group_by_node(&config.nodes),
             drive_nodes: config.nodes,

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crypto::{Envelope, VersionMac};
-use drive::{RecordKey, UploadPool, VersionSelector};
+use drive::{RecordKey, UploadPool};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use types::{BucketId, DeploymentId, Epoch, NodeId, ObjectKey, RecordHeader, Slot, VersionId};
@@ -31,6 +31,7 @@ use crate::heal::coverage::ScanCoverage;
 use crate::list::versions::{VersionsPage, VersionsRequest, list_versions};
 use crate::list::{ListPage, ListRequest, list};
 use crate::protocol::UNEXPECTED_MESSAGE;
+use crate::protocol::foreign::ForeignMetadata;
 use crate::protocol::messages::{ForwardedResponse, KeyOp, StagedVersion};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::transport::ForwardTransport;
@@ -275,12 +276,19 @@ impl Store {
             }
             let location = placement::locate(self.deployment, bucket, key);
             let loc = &KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
+            let foreign = match preconditions {
+                Preconditions::Foreign(foreign) => Some(foreign),
+                _ => None,
+            };
             let current = self.lookup_across_pools(&location, |set| async move {
-                let found = set.read_version(loc, VersionSelector::Latest).await?;
+                let found = set.read_requested(loc, foreign.map(|it| it.id)).await?;
                 found.map(|(header, _)| header).ok_or(Error::NoSuchKey)
             });
             match current.await {
-                Ok(header) => preconditions.check(Some(&header)),
+                Ok(header) => match foreign {
+                    Some(foreign) => foreign.check(&header),
+                    None => preconditions.check(Some(&header)),
+                },
                 Err(Error::NoSuchKey) => preconditions.check(None),
                 Err(error) => Err(error),
             }
@@ -293,6 +301,8 @@ impl Store {
     ///
     /// - The body's own error, or [`Error::BodyLength`].
     /// - Those of [`Preconditions::check`].
+    /// - For a foreign version, [`Error::PreconditionFailed`] if it exists, or
+    ///   [`Error::VersionConflict`] if another version has its ID.
     /// - [`Error::Full`] or [`Error::Unavailable`] if too few drives accept the write. It may still
     ///   take effect.
     pub async fn put<B: Body>(
@@ -425,6 +435,24 @@ impl Store {
         is_on: bool,
     ) -> BoxFuture<'a, Result<VersionId, Error>> {
         Box::pin(self.update_metadata(bucket, key, version, MetadataUpdate::LegalHold(is_on)))
+    }
+
+    /// Merges the tags and the lock that a version has in another deployment. For each value, the
+    /// later change wins, but COMPLIANCE retention is never weakened.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::VersionConflict`] if the version has another modification time; otherwise as
+    /// [`Self::set_retention`].
+    pub fn merge_metadata<'a>(
+        &'a self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        version: VersionId,
+        foreign: ForeignMetadata,
+    ) -> BoxFuture<'a, Result<VersionId, Error>> {
+        let update = MetadataUpdate::Foreign(Box::new(foreign));
+        Box::pin(self.update_metadata(bucket, key, Some(version), update))
     }
 
     /// Replaces the envelope of a version without rewriting its data.

@@ -19,6 +19,7 @@
 //! # Ok::<(), types::GeometryError>(())
 //! ```
 
+mod foreign;
 mod geometry;
 mod id;
 mod name;
@@ -32,6 +33,7 @@ mod time;
 mod usage;
 mod write_set;
 
+pub use foreign::{ChangeTimes, Foreign, ForeignOrigin, sort_versions};
 pub use geometry::{Geometry, GeometryError};
 pub use id::{DataId, DeploymentId, DriveId, IdError};
 pub use name::{BucketName, NameError, ObjectKey};
@@ -43,6 +45,6 @@ pub use range::{ByteRange, RangeError, RangeSpec};
 pub use record::{DataLocation, Etag, RecordHeader, RecordKind, StorageClass};
 pub use request::RequestId;
 pub use sequence::{BucketId, Epoch, SequenceNumber, Slot, VersionId};
-pub use time::{Timestamp, parse_duration};
+pub use time::{NanoTimestamp, Timestamp, parse_duration};
 pub use usage::BucketUsage;
 pub use write_set::WriteSet;

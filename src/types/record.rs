@@ -1,6 +1,6 @@
 //! The header of a version record, which is identical on all drives of an erasure set.
 
-use crate::{DataId, Geometry, SequenceNumber, Timestamp, VersionId, WriteSet};
+use crate::{DataId, Foreign, Geometry, SequenceNumber, Timestamp, VersionId, WriteSet};
 
 /// The type of a version record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -59,7 +59,8 @@ pub struct RecordHeader {
     pub kind: RecordKind,
     /// The version that the record belongs to.
     pub version: VersionId,
-    /// The sequence number at which the version was created. A key's versions sort by it.
+    /// The sequence number at which the version was created. A key's versions sort by it,
+    /// except for late ones (see [`sort_versions`](crate::sort_versions)).
     pub created_seq: SequenceNumber,
     /// The sequence number of this record. Equals `created_seq` if the record created the version.
     pub seq: SequenceNumber,
@@ -72,7 +73,7 @@ pub struct RecordHeader {
     pub prev: SequenceNumber,
     /// The object size in bytes.
     pub size: u64,
-    /// Wall-clock time of the write, reported as Last-Modified. Not used for ordering.
+    /// Wall-clock time of the write, reported as Last-Modified. Orders only foreign versions.
     pub modified: Timestamp,
     /// The ETag, or all zeros if the record has none.
     pub etag: Etag,
@@ -88,6 +89,8 @@ pub struct RecordHeader {
     pub data_id: DataId,
     /// The acknowledgements that commit this record, if it has shards.
     pub write_set: WriteSet,
+    /// Set if the version was created in another deployment. Tombstones never have it.
+    pub foreign: Option<Foreign>,
 }
 
 impl RecordHeader {

@@ -71,7 +71,8 @@ impl Epoch {
 pub struct SequenceNumber {
     /// The lease under which the number was assigned.
     pub epoch: Epoch,
-    /// Counter within one lease of one slot, starting at 1.
+    /// Counter within one lease of one slot. It starts above a base that differs between
+    /// deployments, and stays below 2^63.
     pub sequence: u64,
 }
 
@@ -138,7 +139,8 @@ impl BucketId {
 pub enum VersionId {
     /// The version written while versioning is off or suspended.
     Null,
-    /// A version written while versioning is enabled, with its creation sequence number.
+    /// A version written while versioning is enabled, with its creation sequence number. For a
+    /// foreign version, this holds the 16 bytes of the ID that its source assigned.
     Versioned(SequenceNumber),
 }
 

@@ -44,6 +44,54 @@ impl Timestamp {
     }
 }
 
+const NANOS_PER_MILLI: u64 = 1_000_000;
+
+/// Wall-clock time in nanoseconds since the Unix epoch, as deployments exchange it. The range ends
+/// in the year 2554, and arithmetic saturates there.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct NanoTimestamp(u64);
+
+impl NanoTimestamp {
+    /// Creates a timestamp from nanoseconds since the Unix epoch.
+    pub fn from_nanos(nanos: u64) -> Self {
+        Self(nanos)
+    }
+
+    /// Joins a time and the nanoseconds within its millisecond. Returns `None` if either is out of
+    /// range.
+    pub fn from_parts(time: Timestamp, nanos: u32) -> Option<Self> {
+        let nanos = Some(u64::from(nanos)).filter(|nanos| *nanos < NANOS_PER_MILLI)?;
+        let whole = time.0.checked_mul(NANOS_PER_MILLI)?;
+        whole.checked_add(nanos).map(Self)
+    }
+
+    /// Returns the nanoseconds since the Unix epoch.
+    pub fn as_nanos(self) -> u64 {
+        self.0
+    }
+
+    /// Returns the time truncated to milliseconds.
+    pub fn to_timestamp(self) -> Timestamp {
+        Timestamp(self.0 / NANOS_PER_MILLI)
+    }
+
+    /// Returns the nanoseconds that [`Self::to_timestamp`] drops.
+    pub fn submilli_nanos(self) -> u32 {
+        u32::try_from(self.0 % NANOS_PER_MILLI).unwrap_or(0)
+    }
+
+    /// Returns the time that is `nanos` later.
+    pub fn add_nanos(self, nanos: u64) -> Self {
+        Self(self.0.saturating_add(nanos))
+    }
+}
+
+impl From<Timestamp> for NanoTimestamp {
+    fn from(time: Timestamp) -> Self {
+        Self(time.0.saturating_mul(NANOS_PER_MILLI))
+    }
+}
+
 /// Parses a duration in Go syntax, such as `10s`, `1h30m`, `1.5s`, `250ms` or `0`.
 ///
 /// Days and weeks (`1w2d`) are accepted too, as in `mc`. Returns `None` for malformed, negative or

@@ -1,8 +1,8 @@
 //! The encoding of record headers and of a record's value in the index.
 
 use types::{
-    DataId, DataLocation, Etag, Geometry, RecordHeader, RecordKind, SequenceNumber, Slot,
-    StorageClass, Timestamp, VersionId, WriteSet,
+    DataId, DataLocation, Etag, Foreign, ForeignOrigin, Geometry, NanoTimestamp, RecordHeader,
+    RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId, WriteSet,
 };
 
 use super::bytes::FieldReader;
@@ -13,6 +13,12 @@ pub(super) const RECORD_HEADER_LEN: usize = 96;
 pub(super) const VALUE_LEN: usize = RECORD_HEADER_LEN + 24;
 /// First byte of a metadata KV value in the index. A record's value starts with its kind.
 pub(super) const META_TAG: u8 = 0x10;
+
+/// The bits of a header's version flags.
+const HAS_ID: u8 = 1;
+const REPLICA: u8 = 2;
+const IMPORT: u8 = 4;
+const LATE: u8 = 8;
 
 /// The location of a record's entry in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +56,7 @@ pub(super) fn encode_header(header: &RecordHeader, slot: Slot) -> [u8; RECORD_HE
     let mut bytes = [0; RECORD_HEADER_LEN];
     let (version_form, version) = match header.version {
         VersionId::Null => (0, SequenceNumber::ZERO),
-        VersionId::Versioned(seq) => (1, seq),
+        VersionId::Versioned(seq) => (HAS_ID, seq),
     };
     let (etag_form, etag, parts) = match header.etag {
         Etag::Md5(etag) => (0, etag, 0),
@@ -74,7 +80,8 @@ pub(super) fn encode_header(header: &RecordHeader, slot: Slot) -> [u8; RECORD_HE
         StorageClass::Reduced => 1,
     };
     bytes[3] = etag_form;
-    bytes[4] = version_form;
+    let (foreign_flags, modified) = encode_foreign(header);
+    bytes[4] = version_form | foreign_flags;
     bytes[5] = u8::try_from(header.geometry.data()).expect("at most 16");
     bytes[6] = u8::try_from(header.geometry.parity()).expect("at most 16");
     bytes[7] = header.rotation;
@@ -84,10 +91,41 @@ pub(super) fn encode_header(header: &RecordHeader, slot: Slot) -> [u8; RECORD_HE
     bytes[16..32].copy_from_slice(&version.to_bytes());
     bytes[32..48].copy_from_slice(&header.prev.to_bytes());
     bytes[48..56].copy_from_slice(&header.size.to_le_bytes());
-    bytes[56..64].copy_from_slice(&header.modified.as_millis().to_le_bytes());
+    bytes[56..64].copy_from_slice(&modified.to_le_bytes());
     bytes[64..80].copy_from_slice(&etag);
     bytes[80..96].copy_from_slice(&header.data_id.to_bytes());
     bytes
+}
+
+/// Returns the version flags other than [`HAS_ID`], and the modification time. That is in
+/// nanoseconds for a foreign version, and in milliseconds otherwise.
+fn encode_foreign(header: &RecordHeader) -> (u8, u64) {
+    let Some(foreign) = header.foreign else {
+        return (0, header.modified.as_millis());
+    };
+    let origin = match foreign.origin {
+        ForeignOrigin::Replica => REPLICA,
+        ForeignOrigin::Import => IMPORT,
+    };
+    let late = if foreign.is_late { LATE } else { 0 };
+    (origin | late, header.precise_modified().as_nanos())
+}
+
+/// Reverses [`encode_foreign`].
+fn decode_foreign(flags: u8, modified: u64) -> Option<(Option<Foreign>, Timestamp)> {
+    let origin = match flags & !LATE {
+        0 if flags == 0 => return Some((None, Timestamp::from_millis(modified))),
+        REPLICA => ForeignOrigin::Replica,
+        IMPORT => ForeignOrigin::Import,
+        _ => return None,
+    };
+    let modified = NanoTimestamp::from_nanos(modified);
+    let foreign = Foreign {
+        origin,
+        nanos: modified.submilli_nanos(),
+        is_late: flags & LATE != 0,
+    };
+    Some((Some(foreign), modified.to_timestamp()))
 }
 
 /// Reverses [`encode_header`]. Returns `None` if the bytes are malformed.
@@ -121,14 +159,13 @@ pub(super) fn decode_header(
     let parts = fields.u16()?;
     let slot = Slot::new(fields.u16().filter(|slot| *slot < Slot::COUNT)?);
     let write_set = WriteSet::from_bytes(fields.array()?)?;
-    let version = match (version_form, fields.array()?) {
+    let version = match (version_form & HAS_ID, fields.array()?) {
         (0, _) => VersionId::Null,
-        (1, seq) => VersionId::Versioned(SequenceNumber::from_bytes(seq)),
-        _ => return None,
+        (_, seq) => VersionId::Versioned(SequenceNumber::from_bytes(seq)),
     };
     let prev = SequenceNumber::from_bytes(fields.array()?);
     let size = fields.u64()?;
-    let modified = Timestamp::from_millis(fields.u64()?);
+    let (foreign, modified) = decode_foreign(version_form & !HAS_ID, fields.u64()?)?;
     let etag = match (etag_form, fields.array()?) {
         (0, etag) => Etag::Md5(etag),
         (1, etag) => Etag::Multipart(etag, parts),
@@ -152,6 +189,7 @@ pub(super) fn decode_header(
         location,
         data_id,
         write_set,
+        foreign,
     };
     Some((header, slot))
 }
@@ -222,6 +260,7 @@ pub(super) mod tests {
             class: StorageClass::Standard,
             location: DataLocation::Inline,
             data_id: DataId::from_bytes([9; 16]),
+            foreign: None,
         }
     }
 
@@ -255,6 +294,20 @@ pub(super) mod tests {
             etag: Etag::EncryptedMultipart([5; 16], 2),
             ..sample_header(6, 6)
         });
+        for (origin, is_late) in [
+            (ForeignOrigin::Replica, true),
+            (ForeignOrigin::Import, false),
+        ] {
+            let nanos = 999_999;
+            headers.push(RecordHeader {
+                foreign: Some(Foreign {
+                    origin,
+                    nanos,
+                    is_late,
+                }),
+                ..sample_header(7, 7)
+            });
+        }
         for header in headers {
             let bytes = encode_header(&header, Slot::new(1023));
             let location = LogLocation {
@@ -288,7 +341,9 @@ pub(super) mod tests {
             (1, 4),
             (2, 2),
             (3, 4),
-            (4, 2),
+            (4, REPLICA | IMPORT),
+            (4, LATE),
+            (4, 16),
             (5, 0),
             (6, 99),
             (11, 4),

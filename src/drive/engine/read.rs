@@ -14,7 +14,7 @@ use super::tree::Tree;
 use super::watermarks::Watermarks;
 use crate::api::{
     DriveRecord, DriveRecords, Error, INLINE_BYTES_BUDGET, NO_SHARD, Record, RecordsRequest, Scan,
-    ScanPage, ScanRecord, ShardRead, VersionSelector,
+    ScanPage, ScanRecord, ShardRead, VersionSelector, likely_result,
 };
 use crate::heal_watermarks::HealWatermarks;
 use crate::index::ReadMode;
@@ -58,7 +58,8 @@ impl RecordFilter {
                         return Choice::Stop;
                     }
                     self.created_seq = Some(header.created_seq);
-                    self.decided = header.kind != RecordKind::Tombstone && committed();
+                    self.decided =
+                        header.kind != RecordKind::Tombstone && !header.is_late() && committed();
                 }
                 Choice::Take
             }
@@ -71,15 +72,17 @@ impl RecordFilter {
                 Choice::Stop
             }
             VersionSelector::Null if header.version == VersionId::Null => Choice::Take,
+            VersionSelector::Id(id) if header.version == VersionId::Versioned(id) => Choice::Take,
             VersionSelector::All => Choice::Take,
             VersionSelector::Exact(created_seq, seq)
                 if (header.created_seq, header.seq) == (created_seq, seq) =>
             {
                 Choice::Take
             }
-            VersionSelector::CreatedAt(_) | VersionSelector::Null | VersionSelector::Exact(..) => {
-                Choice::Skip
-            }
+            VersionSelector::CreatedAt(_)
+            | VersionSelector::Id(_)
+            | VersionSelector::Null
+            | VersionSelector::Exact(..) => Choice::Skip,
         }
     }
 }
@@ -209,7 +212,10 @@ impl EngineState {
             VersionSelector::CreatedAt(created_seq) | VersionSelector::Exact(created_seq, _) => {
                 Some(created_seq)
             }
-            VersionSelector::Latest | VersionSelector::Null | VersionSelector::All => None,
+            VersionSelector::Latest
+            | VersionSelector::Id(_)
+            | VersionSelector::Null
+            | VersionSelector::All => None,
         };
         let is_too_long =
             |visited| mode == ReadMode::NonBlocking && visited > MAX_NON_BLOCKING_RECORDS;
@@ -230,9 +236,7 @@ impl EngineState {
         if matches!(request.selector, VersionSelector::Exact(..)) && found.is_empty() {
             return Err(ReadError::Failed(Error::Missing));
         }
-        let likely_result = found
-            .iter()
-            .position(|value| value.header.kind != RecordKind::Tombstone);
+        let likely_result = likely_result(found.iter().map(|value| &value.header));
         let mut records = Vec::with_capacity(found.len());
         let mut frames_len = 0;
         for (index, value) in found.iter().enumerate() {

@@ -78,6 +78,7 @@ pub(super) fn commit(key: &str, sequence: u64, len: usize) -> Commit {
         class: StorageClass::Standard,
         location: DataLocation::Inline,
         data_id: DataId::from_bytes(seq_at(sequence).to_bytes()),
+        foreign: None,
     };
     let metadata = Bytes::from(format!("\x01record {sequence}"));
     Commit {

@@ -126,6 +126,7 @@ async fn put(drives: &[LocalDrive], sequence: u64) {
         class: StorageClass::Standard,
         location: DataLocation::Inline,
         data_id: DataId::from_bytes(seq.to_bytes()),
+        foreign: None,
     };
     let record = Arc::new(Record {
         header,

@@ -10,7 +10,7 @@ use types::{DataId, DataLocation, Epoch, RecordKind, SequenceNumber, Slot, Versi
 use crate::api::{
     Commit, CommitAck, Discard, DriveRecord, DriveRecords, Error, Fence, INLINE_BYTES_BUDGET,
     MetaWrite, NO_SHARD, Record, RecordsRequest, Scan, ScanPage, ScanRecord, ShardRead,
-    VersionSelector, WatermarkUpdate,
+    VersionSelector, WatermarkUpdate, likely_result,
 };
 use crate::heal_watermarks::HealWatermarks;
 use crate::record_key::RecordKey;
@@ -150,9 +150,7 @@ impl Disk {
         if matches!(request.selector, VersionSelector::Exact(..)) && selected.is_empty() {
             return Err(Error::Missing);
         }
-        let likely_result = selected
-            .iter()
-            .position(|stored| stored.record.header.kind != RecordKind::Tombstone);
+        let likely_result = likely_result(selected.iter().map(|stored| &stored.record.header));
         let mut frames_len = 0;
         let to_response = |(pos, stored): (usize, &&StoredRecord)| {
             let mut is_full = matches!(
@@ -518,6 +516,7 @@ impl Disk {
             let matches = match selector {
                 VersionSelector::Latest => !(first_of_version && self.is_decided(&selected, slot)),
                 VersionSelector::CreatedAt(created_seq) => header.created_seq == created_seq,
+                VersionSelector::Id(id) => header.version == VersionId::Versioned(id),
                 VersionSelector::Null => header.version == VersionId::Null,
                 VersionSelector::All => true,
                 VersionSelector::Exact(created_seq, seq) => {
@@ -536,8 +535,8 @@ impl Disk {
         Ok(selected)
     }
 
-    /// Returns whether the newest record of the last selected version is committed and not a
-    /// tombstone.
+    /// Returns whether the newest record of the last selected version is committed, and neither
+    /// late nor a tombstone.
     fn is_decided(&self, selected: &[&StoredRecord], slot: Slot) -> bool {
         let Some(created_seq) = selected
             .last()
@@ -549,7 +548,9 @@ impl Disk {
             .iter()
             .find(|stored| stored.record.header.created_seq == created_seq);
         newest.is_some_and(|stored| {
-            stored.record.header.kind != RecordKind::Tombstone && self.is_committed(slot, stored)
+            stored.record.header.kind != RecordKind::Tombstone
+                && !stored.record.header.is_late()
+                && self.is_committed(slot, stored)
         })
     }
 

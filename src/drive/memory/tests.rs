@@ -62,6 +62,7 @@ fn commit(drive: &MemoryDrive, sequence: u64, kind: RecordKind) -> DriveFuture<C
         class: StorageClass::Standard,
         location: DataLocation::Inline,
         data_id: DataId::from_bytes([7; 16]),
+        foreign: None,
     };
     let record = Arc::new(Record {
         header,

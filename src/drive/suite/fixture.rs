@@ -89,6 +89,7 @@ impl RecordBuilder {
             class: StorageClass::Standard,
             location: DataLocation::None,
             data_id: data(seq.sequence),
+            foreign: None,
         };
         Self {
             header,

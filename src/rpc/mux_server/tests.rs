@@ -30,6 +30,7 @@ fn test_header(seq: SequenceNumber) -> RecordHeader {
         class: StorageClass::Standard,
         location: DataLocation::Inline,
         data_id: DataId::from_bytes([4; 16]),
+        foreign: None,
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) struct RecoveredKey {
 
 impl RecoveredKey {
     /// Fails with [`UNDECIDABLE`] if the current version is only presumed to be committed.
-    fn require_proof(&self) -> Result<(), Error> {
+    pub(crate) fn require_proof(&self) -> Result<(), Error> {
         match self.history.current() {
             Some(current) if self.history.presumed.contains(&current.header) => Err(UNDECIDABLE),
             _ => Ok(()),
@@ -45,7 +45,7 @@ impl RecoveredKey {
 
     /// Checks the preconditions of a write against the current version.
     pub(crate) fn check_preconditions(&self, preconditions: &Preconditions) -> Result<(), Error> {
-        if *preconditions != Preconditions::Unconditional {
+        if preconditions.tests_current_version() {
             self.require_proof()?;
         }
         preconditions.check(self.history.current().map(|current| &current.header))
@@ -227,6 +227,7 @@ fn matches_selector(selector: VersionSelector, header: &RecordHeader) -> bool {
         VersionSelector::CreatedAt(created_seq) | VersionSelector::Exact(created_seq, _) => {
             header.created_seq == created_seq
         }
+        VersionSelector::Id(id) => header.version == VersionId::Versioned(id),
         VersionSelector::Null => header.version == VersionId::Null,
     }
 }
@@ -238,6 +239,7 @@ pub(crate) fn quorum_scope(selector: VersionSelector) -> quorum::VersionSelector
         VersionSelector::CreatedAt(created_seq) | VersionSelector::Exact(created_seq, _) => {
             quorum::VersionSelector::CreatedAt(created_seq)
         }
+        VersionSelector::Id(id) => quorum::VersionSelector::Id(id),
         VersionSelector::Null => quorum::VersionSelector::Null,
         VersionSelector::All => quorum::VersionSelector::All,
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use drive::VersionSelector;
 use quorum::ListDecision;
-use types::{RecordHeader, RecordKind, VersionId};
+use types::{RecordHeader, RecordKind, VersionId, sort_versions};
 
 use crate::error::Error;
 use crate::list::{KeyLocator, ListRequest, ListStart, ListView, MergeItem, MergedListing};
@@ -74,22 +74,26 @@ impl ListView for AllVersionsView {
         // The null version appears twice if it was overwritten between the reads of the two sets.
         let mut seen = BTreeSet::new();
         one.retain(|header| seen.insert(header.version));
+        sort_versions(&mut one, |header| header);
         one
     }
 }
 
 /// Returns the index of the first version after `marker`.
 ///
-/// The position of a deleted null version is unknown. The listing then repeats the key's versions,
-/// because duplicates are better than omissions.
-fn index_after_marker(versions: &[RecordHeader], marker: VersionId) -> usize {
+/// The position of a deleted version is known only from an ID that this deployment issued, which
+/// `is_local` states, and only among local versions. Otherwise the listing repeats the key's
+/// versions, because duplicates are better than omissions.
+fn index_after_marker(versions: &[RecordHeader], marker: VersionId, is_local: bool) -> usize {
     let index = versions.iter().position(|header| header.version == marker);
     match (index, marker) {
         (Some(index), _) => index + 1,
-        (None, VersionId::Versioned(created_seq)) => {
+        (None, VersionId::Versioned(created_seq))
+            if is_local && versions.iter().all(|header| header.foreign.is_none()) =>
+        {
             versions.partition_point(|header| header.created_seq >= created_seq)
         }
-        (None, VersionId::Null) => 0,
+        (None, _) => 0,
     }
 }
 
@@ -123,7 +127,8 @@ pub(crate) async fn list_versions(
         };
         let from = match request.after_version {
             Some(marker) if keys.after.as_deref() == Some(key.as_str()) => {
-                index_after_marker(&versions, marker)
+                let is_local = matches!((marker, sets.first()), (VersionId::Versioned(id), Some(set)) if set.leaseholder.may_have_issued(id));
+                index_after_marker(&versions, marker, is_local)
             }
             _ => 0,
         };
@@ -198,6 +203,7 @@ mod tests {
             class: StorageClass::Standard,
             location: DataLocation::None,
             data_id: DataId::from_bytes([0; 16]),
+            foreign: None,
         }
     }
 
@@ -212,14 +218,15 @@ mod tests {
         let version_id = |sequence| version(sequence, false).version;
         for (marker, index) in [(9, 1), (8, 1), (5, 3), (4, 3), (3, 4), (1, 4), (99, 0)] {
             assert_eq!(
-                index_after_marker(&all, version_id(marker)),
+                index_after_marker(&all, version_id(marker), true),
                 index,
                 "{marker}"
             );
         }
-        assert_eq!(index_after_marker(&all, VersionId::Null), 2);
+        assert_eq!(index_after_marker(&all, VersionId::Null, false), 2);
+        assert_eq!(index_after_marker(&all, version_id(4), false), 0);
         assert_eq!(
-            index_after_marker(&all[2..], VersionId::Null),
+            index_after_marker(&all[2..], VersionId::Null, false),
             0,
             "repeats all versions"
         );

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use drive::VersionSelector;
-use quorum::DriveMask;
+use quorum::{DecidedRecord, DriveMask};
 use types::{
     DataId, DataLocation, Etag, RecordHeader, RecordKind, SequenceNumber, StorageClass, Timestamp,
     VersionId,
@@ -13,7 +13,9 @@ use types::{
 use crate::commit::recovery::{RecoveredKey, WaitFor, recover_key_presuming};
 use crate::commit::rewrite::shardless_payload;
 use crate::error::Error;
+use crate::object::foreign::{place_version, selector_of_id};
 use crate::object::lock::Removal;
+use crate::protocol::preconditions::Preconditions;
 use crate::protocol::write::{DeleteOutput, DeleteParams, Versioning};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
@@ -31,13 +33,10 @@ fn removes_version(delete: &DeleteParams, selected: &RecordHeader) -> bool {
 }
 
 impl DeleteParams {
-    /// Returns the versions that the leaseholder must read.
-    fn selector(&self) -> VersionSelector {
-        match (self.version, self.versioning) {
-            (Some(VersionId::Versioned(created_seq)), _) => VersionSelector::CreatedAt(created_seq),
-            (Some(VersionId::Null), _) | (None, Versioning::Off) => VersionSelector::Null,
-            (None, _) => VersionSelector::Latest,
-        }
+    /// Returns the version that the leaseholder must read, or `None` for the current one.
+    fn target(&self) -> Option<VersionId> {
+        self.version
+            .or((self.versioning == Versioning::Off).then_some(VersionId::Null))
     }
 
     fn removal(&self) -> Removal {
@@ -71,27 +70,8 @@ impl ErasureSet {
         read_lease: Option<Lease>,
         delete: &DeleteParams,
     ) -> Result<DeleteOutput, Error> {
-        let lease = self.leaseholder.lease(loc.slot)?;
-        let versioning = self.effective_versioning(loc, lease, delete.versioning)?;
-        let delete = &DeleteParams {
-            versioning,
-            version: self
-                .version_to_delete(&guard, loc, delete.version, versioning)
-                .await?,
-            ..delete.clone()
-        };
-        if delete.version.is_none() && versioning == Versioning::Suspended {
-            self.check_null_replaceable(loc, &guard, lease, delete.versioning)
-                .await?;
-        }
-        let selector = delete.selector();
-        let (key, slot) = (&loc.record_key, loc.slot);
-        let mut recovered =
-            recover_key_presuming(self, &guard, key, slot, selector, WaitFor::Quorum).await?;
-        let mut confirmed = true;
-        if selector == VersionSelector::Null && recovered.history.current().is_none() {
-            (recovered, confirmed) = self.confirm_absent(&guard, loc, delete, recovered).await?;
-        }
+        let (delete, recovered, confirmed) = self.read_for_delete(loc, &guard, delete).await?;
+        let delete = &delete;
         if read_lease.is_some_and(|read_lease| read_lease != recovered.lease) {
             return Err(LEASE_LOST);
         }
@@ -105,11 +85,16 @@ impl ErasureSet {
         }
         let header = match (delete.version, delete.versioning, current) {
             (None, Versioning::Enabled | Versioning::Suspended, _) => {
-                self.marker_header(delete, prev())
+                let mut header = self.marker_header(delete, prev());
+                place_version(&mut header, &delete.preconditions, Some(&history))?;
+                header
             }
             (_, _, Some(current)) => self.tombstone_header(&current, delete.now),
             (_, _, None) if !confirmed => {
-                let (kind, version) = (RecordKind::Tombstone, VersionId::Null);
+                let (kind, version) = (
+                    RecordKind::Tombstone,
+                    delete.version.unwrap_or(VersionId::Null),
+                );
                 self.shardless_header(kind, version, SequenceNumber::ZERO, prev(), delete.now)
             }
             (version, _, None) => {
@@ -134,6 +119,58 @@ impl ErasureSet {
                 marker: was_marker,
             },
         })
+    }
+
+    /// Applies the bucket's state to a deletion and reads the version that it affects. Also returns
+    /// `false` if that version is absent, but an interrupted write of it may exist.
+    async fn read_for_delete(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        guard: &KeyGuard,
+        requested: &DeleteParams,
+    ) -> Result<(DeleteParams, RecoveredKey, bool), Error> {
+        let (lease, mut delete) = (self.leaseholder.lease(loc.slot)?, requested.clone());
+        delete.versioning = self.effective_versioning(loc, lease, delete.versioning)?;
+        if let Preconditions::Foreign(foreign) = &requested.preconditions {
+            Box::pin(self.check_importable(loc, guard, lease, foreign)).await?;
+            (delete.version, delete.versioning) = (None, Versioning::Enabled);
+        }
+        delete.version = self
+            .version_to_delete(guard, loc, delete.version, delete.versioning)
+            .await?;
+        if delete.version.is_none() && delete.versioning == Versioning::Suspended {
+            self.check_null_replaceable(loc, guard, lease, delete.versioning)
+                .await?;
+        }
+        let (mut recovered, mut confirmed) = (
+            self.recover_requested(guard, loc, delete.target()).await?,
+            true,
+        );
+        let is_foreign = delete.preconditions.foreign_origin().is_some();
+        if is_foreign && recovered.lease != lease {
+            return Err(LEASE_LOST);
+        }
+        // Only the null version and foreign ones have an ID before their write is acknowledged.
+        let history = &recovered.history;
+        let is_native = history.versions.iter().any(|it| it.header.has_native_id());
+        let may_be_pending = |id: &VersionId| *id == VersionId::Null || is_foreign && !is_native;
+        if let Some(id) = delete.target().filter(may_be_pending)
+            && history.current().is_none()
+        {
+            (recovered, confirmed) = self
+                .confirm_absent(guard, loc, (id, delete.versioning), recovered)
+                .await?;
+        }
+        if let Preconditions::ForeignRemoval(removal) = &delete.preconditions
+            && let Some(modified) = removal.modified
+        {
+            let is_unrelated = |it: &DecidedRecord| it.header.modified != modified;
+            if recovered.history.current().is_some_and(is_unrelated) {
+                recovered.history.versions.clear();
+                confirmed = true;
+            }
+        }
+        Ok((delete, recovered, confirmed))
     }
 
     /// Returns the version that a delete removes.
@@ -162,7 +199,7 @@ impl ErasureSet {
         Ok(has_only_null.then_some(VersionId::Null))
     }
 
-    /// Checks all drives for a null version that a read quorum does not have.
+    /// Checks all drives for a null or foreign version that a read quorum does not have.
     ///
     /// An interrupted put may exist only outside that quorum. Unless a newer record supersedes it,
     /// a later recovery read could complete it. Returns `false` if not all drives respond in time.
@@ -171,7 +208,7 @@ impl ErasureSet {
         self: &Arc<Self>,
         guard: &KeyGuard,
         loc: &KeyLocation,
-        delete: &DeleteParams,
+        (id, versioning): (VersionId, Versioning),
         recovered: RecoveredKey,
     ) -> Result<(RecoveredKey, bool), Error> {
         let (record_key, slot) = (&loc.record_key, loc.slot);
@@ -180,14 +217,14 @@ impl ErasureSet {
             guard,
             record_key,
             slot,
-            VersionSelector::Null,
+            selector_of_id(id),
             WaitFor::AllWithTimeout,
         )
         .await;
         if let Ok(from_all) = from_all {
             return Ok((from_all, true));
         }
-        if delete.versioning == Versioning::Off {
+        if id == VersionId::Null && versioning == Versioning::Off {
             return Ok((recovered, false));
         }
         let mut recovered = recover_key_presuming(
@@ -199,8 +236,10 @@ impl ErasureSet {
             WaitFor::Quorum,
         )
         .await?;
-        let is_null = |version: &quorum::DecidedRecord| version.header.version == VersionId::Null;
-        recovered.history.versions.retain(is_null);
+        recovered
+            .history
+            .versions
+            .retain(|it| it.header.version == id);
         Ok((recovered, false))
     }
 
@@ -273,6 +312,7 @@ impl ErasureSet {
             class: StorageClass::Standard,
             location: DataLocation::None,
             data_id: DataId::from_bytes([0; 16]),
+            foreign: None,
         }
     }
 }

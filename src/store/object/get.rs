@@ -8,7 +8,9 @@ use drive::{Record, RecordsRequest, VersionSelector};
 use quorum::{DecidedRecord, ReadDecision, RecoveryDecision, VersionsDecision};
 use types::{DataLocation, RecordHeader, RecordKind, VersionId};
 
-use crate::commit::recovery::{UNDECIDABLE, quorum_scope, recover_key};
+use crate::commit::recovery::{
+    RecoveredKey, UNDECIDABLE, WaitFor, quorum_scope, recover_key, recover_key_presuming,
+};
 use crate::commit::rewrite::fetch_record;
 use crate::error::Error;
 use crate::protocol::UNEXPECTED_MESSAGE;
@@ -16,6 +18,7 @@ use crate::protocol::messages::{ForwardedResponse, KeyOp};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
 use crate::record::version_mac;
+use crate::set::key_locks::KeyGuard;
 use crate::set::{DriveResponses, ErasureSet};
 use crate::shards::stream::StoredVersion;
 
@@ -34,10 +37,9 @@ impl ErasureSet {
         loc: &KeyLocation,
         version: Option<VersionId>,
     ) -> Result<StoredVersion, Error> {
-        let selector = selector_for(version);
         let mut retried = None;
         let (header, responses, record) = loop {
-            let found = self.read_version(loc, selector).await?;
+            let found = self.read_requested(loc, version).await?;
             let (header, responses) = found.ok_or_else(|| not_found_error(version))?;
             if header.kind == RecordKind::DeleteMarker {
                 return Err(Error::DeleteMarker {
@@ -66,6 +68,68 @@ impl ErasureSet {
         Ok(StoredVersion::from_lookup(
             self, loc, header, metadata, frames,
         ))
+    }
+
+    /// Returns the selector for `version`, or for the current version, and another to try if the
+    /// first finds nothing.
+    ///
+    /// A native ID is a position in the index. Only a foreign one needs a search of the history.
+    pub(crate) fn selectors_for(
+        &self,
+        version: Option<VersionId>,
+    ) -> (VersionSelector, Option<VersionSelector>) {
+        match version {
+            None => (VersionSelector::Latest, None),
+            Some(VersionId::Null) => (VersionSelector::Null, None),
+            Some(VersionId::Versioned(id)) if !self.supports_foreign_versions() => {
+                (VersionSelector::CreatedAt(id), None)
+            }
+            Some(VersionId::Versioned(id)) if self.leaseholder.may_have_issued(id) => (
+                VersionSelector::CreatedAt(id),
+                Some(VersionSelector::Id(id)),
+            ),
+            Some(VersionId::Versioned(id)) => (VersionSelector::Id(id), None),
+        }
+    }
+
+    /// Like [`Self::read_version`], for `version` or the current version.
+    pub(crate) async fn read_requested(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        version: Option<VersionId>,
+    ) -> Result<Option<(RecordHeader, DriveResponses)>, Error> {
+        let (mut selector, mut fallback) = self.selectors_for(version);
+        loop {
+            let found = self.read_version(loc, selector).await?;
+            let found = found.filter(|(header, _)| is_requested(version, header));
+            match fallback.take().filter(|_| found.is_none()) {
+                Some(next) => selector = next,
+                None => return Ok(found),
+            }
+        }
+    }
+
+    /// Like [`recover_key_presuming`], for `version` or the current version.
+    pub(crate) async fn recover_requested(
+        self: &Arc<Self>,
+        guard: &KeyGuard,
+        loc: &KeyLocation,
+        version: Option<VersionId>,
+    ) -> Result<RecoveredKey, Error> {
+        let (mut selector, mut fallback) = self.selectors_for(version);
+        let (key, slot) = (&loc.record_key, loc.slot);
+        loop {
+            let mut recovered =
+                recover_key_presuming(self, guard, key, slot, selector, WaitFor::Quorum).await?;
+            let history = &mut recovered.history;
+            history
+                .versions
+                .retain(|it| is_requested(version, &it.header));
+            match fallback.take().filter(|_| history.current().is_none()) {
+                Some(next) => selector = next,
+                None => return Ok(recovered),
+            }
+        }
     }
 
     /// Reads the header of the selected version from a read quorum (commit rule 7, reads), and
@@ -314,13 +378,9 @@ pub(crate) fn not_found_error(version: Option<VersionId>) -> Error {
     }
 }
 
-/// Returns the selector for `version`, or for the current version.
-pub(crate) fn selector_for(version: Option<VersionId>) -> VersionSelector {
-    match version {
-        None => VersionSelector::Latest,
-        Some(VersionId::Null) => VersionSelector::Null,
-        Some(VersionId::Versioned(created_seq)) => VersionSelector::CreatedAt(created_seq),
-    }
+/// Returns whether a record belongs to `version`. Any record may be the current one.
+fn is_requested(version: Option<VersionId>, header: &RecordHeader) -> bool {
+    version.is_none_or(|version| version == header.version)
 }
 
 /// Returns whether a lookup has found an inline object, but too few of its shards. A read quorum

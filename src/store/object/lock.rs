@@ -9,7 +9,9 @@
 use std::sync::Arc;
 
 use drive::VersionSelector;
-use types::{ObjectLock, RecordHeader, RecordKind, Retention, RetentionMode, Timestamp};
+use types::{
+    ForeignOrigin, ObjectLock, RecordHeader, RecordKind, Retention, RetentionMode, Timestamp,
+};
 
 use crate::commit::recovery::{WaitFor, recover_key_presuming};
 use crate::error::{Cause, Error};
@@ -137,18 +139,41 @@ impl ErasureSet {
         update: &MetadataUpdate,
     ) -> Result<(), Error> {
         let change = match update {
-            MetadataUpdate::Tags(_) | MetadataUpdate::Envelope { .. } => return Ok(()),
+            MetadataUpdate::Tags(_)
+            | MetadataUpdate::Envelope { .. }
+            | MetadataUpdate::Foreign(_) => return Ok(()),
             MetadataUpdate::LegalHold(_) => None,
             MetadataUpdate::Retention(change) => Some(change),
         };
-        // A leaseholder that missed the configuration may have missed the enabling of versioning
-        // too. It would then overwrite a locked null version without reading it.
-        if self.lock_config(loc).is_none() {
-            return Err(Error::Unavailable(Cause::StaleClusterState));
-        }
-        match change.zip(current.retention) {
-            Some((change, old)) if !change.retention.is_some_and(|new| new.extends(old)) => {
-                self.check_retention_ended(old, change.bypass_governance)
+        self.check_lock_enabled(loc)?;
+        change.map_or(Ok(()), |change| {
+            self.check_retention_change(
+                current.retention,
+                change.retention,
+                change.bypass_governance,
+            )
+        })
+    }
+
+    /// Fails unless the lock of an existing or null version may be set.
+    ///
+    /// A leaseholder that missed the configuration may have missed the enabling of versioning too.
+    /// It would then overwrite a locked null version without reading it.
+    pub(crate) fn check_lock_enabled(&self, loc: &KeyLocation) -> Result<(), Error> {
+        let config = self.lock_config(loc).map(drop);
+        config.ok_or(Error::Unavailable(Cause::StaleClusterState))
+    }
+
+    /// Fails if `new` weakens a retention that has neither expired nor is bypassed.
+    pub(crate) fn check_retention_change(
+        &self,
+        old: Option<Retention>,
+        new: Option<Retention>,
+        bypass: bool,
+    ) -> Result<(), Error> {
+        match old {
+            Some(old) if !new.is_some_and(|new| new.extends(old)) => {
+                self.check_retention_ended(old, bypass)
             }
             _ => Ok(()),
         }
@@ -165,7 +190,9 @@ impl ErasureSet {
         change: &WriteParams<'_>,
     ) -> Option<ObjectMetadata> {
         let default = self.lock_config(loc)?.default_retention?;
-        if change.metadata.lock.retention.is_some() {
+        // A migrated version keeps exactly the lock that it had.
+        let is_import = change.preconditions.foreign_origin() == Some(ForeignOrigin::Import);
+        if is_import || change.metadata.lock.retention.is_some() {
             return None;
         }
         let start = self.majority_time().map_or(change.now, |time| {

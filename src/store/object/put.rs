@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use drive::{KeySpace, Record, VersionSelector};
+use drive::{KeySpace, Record};
 use futures_util::future::BoxFuture;
 use quorum::{ProtocolRule, is_rule_disabled};
 use types::{DataId, DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId, WriteSet};
 
 use crate::commit::CommitPayload;
-use crate::commit::recovery::{WaitFor, recover_key_presuming};
 use crate::error::Error;
+use crate::object::foreign::place_version;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::write::{PutOutput, StagedData, Versioning, WriteParams};
 use crate::record::location::KeyLocation;
@@ -61,31 +61,21 @@ impl ErasureSet {
             .apply_bucket_state(loc, &guard, lease, &mut change)
             .await?;
         change.metadata = retained.as_ref().unwrap_or(change.metadata);
-        let skip_read = change.versioning == Versioning::Off
-            && matches!(change.preconditions, Preconditions::Unconditional);
-        let mut prev = SequenceNumber::ZERO;
+        let skip_read =
+            change.versioning == Versioning::Off && !change.preconditions.tests_current_version();
+        let (mut prev, mut history) = (SequenceNumber::ZERO, None);
         if !skip_read {
-            let selector = if change.versioning == Versioning::Off {
-                VersionSelector::Null
-            } else {
-                VersionSelector::Latest
-            };
-            let recovered = recover_key_presuming(
-                self,
-                &guard,
-                record_key,
-                loc.slot,
-                selector,
-                WaitFor::Quorum,
-            )
-            .await?;
+            let replaced = (change.versioning == Versioning::Off).then_some(VersionId::Null);
+            let recovered = self.recover_requested(&guard, loc, replaced).await?;
             if recovered.lease != lease {
                 return Err(LEASE_LOST);
             }
             recovered.check_preconditions(change.preconditions)?;
             prev = recovered.history.prev().unwrap_or(SequenceNumber::ZERO);
+            history = (change.versioning != Versioning::Off).then_some(recovered.history);
         }
-        let header = self.new_header(loc, &change, content.data_location, prev);
+        let mut header = self.new_header(loc, &change, content.data_location, prev);
+        place_version(&mut header, change.preconditions, history.as_ref())?;
         let record = Arc::new(Record {
             header,
             files: change.metadata.files().collect(),
@@ -129,8 +119,17 @@ impl ErasureSet {
             // An unversioned write could replace a null version without reading its lock.
             change.versioning = Versioning::Enabled;
         }
-        self.check_null_replaceable(loc, guard, lease, change.versioning)
-            .await?;
+        let Preconditions::Foreign(foreign) = change.preconditions else {
+            self.check_null_replaceable(loc, guard, lease, change.versioning)
+                .await?;
+            return Ok(retained);
+        };
+        if foreign.id != VersionId::Null {
+            change.versioning = Versioning::Enabled;
+        } else if !change.metadata.lock.is_empty() {
+            self.check_lock_enabled(loc)?;
+        }
+        Box::pin(self.check_importable(loc, guard, lease, foreign)).await?;
         Ok(retained)
     }
 
@@ -163,6 +162,7 @@ impl ErasureSet {
             location: data_location,
             data_id: extent.map_or(DataId::from_bytes([0; 16]), |extent| extent.data),
             write_set: WriteSet::Any,
+            foreign: None,
         }
     }
 }

@@ -7,6 +7,7 @@ use types::{ObjectLock, Retention};
 
 use crate::error::{Cause, Error};
 use crate::protocol::UNEXPECTED_MESSAGE;
+use crate::protocol::foreign::{ForeignMetadata, ForeignRemoval, ForeignVersion};
 use crate::protocol::heal::{
     DamageKind, DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
 };
@@ -68,12 +69,20 @@ convert_oneof!(Preconditions => pb::Preconditions, pb::preconditions::Kind {
     Unconditional => Unconditional(Empty {}),
     IfMatch(pattern) => IfMatch(pattern),
     IfNoneMatch(pattern) => IfNoneMatch(pattern),
+    Foreign(version) => Foreign(version),
+    ForeignRemoval(removal) => ForeignRemoval(removal),
+});
+convert_struct!(ForeignVersion => pb::ForeignVersion { id, origin, modified, etag });
+convert_struct!(ForeignRemoval => pb::ForeignRemoval { origin, modified });
+convert_struct!(ForeignMetadata => pb::ForeignMetadata {
+    origin, modified, values, bypass_governance,
 });
 convert_oneof!(EtagPattern => pb::EtagPattern, pb::etag_pattern::Kind {
     Any => Any(Empty {}),
     OneOf(etags) => OneOf(pb::EtagList { etags }),
 });
 convert_oneof!(MetadataUpdate => pb::MetadataUpdate, pb::metadata_update::Kind {
+    Foreign(foreign) => Foreign(foreign),
     Tags(tags) => Tags(pb::ReplaceTags { tags }),
     Envelope { old, new } => Envelope(pb::ReplaceEnvelope { old, new }),
     Retention(change) => Retention(change),
@@ -129,6 +138,7 @@ convert_oneof!(Error => pb::StoreError, pb::store_error::Kind {
     NoSuchUpload => NoSuchUpload(Empty {}),
     InvalidPart(number) => InvalidPart(number),
     PreconditionFailed => PreconditionFailed(Empty {}),
+    VersionConflict => VersionConflict(Empty {}),
     Unavailable(cause) => Unavailable(cause),
     Damaged => Damaged(Empty {}),
     Full => Full(Empty {}),

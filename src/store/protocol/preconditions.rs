@@ -1,8 +1,9 @@
 //! Preconditions of conditional writes, as plain data that can be forwarded to the leaseholder.
 
-use types::{RecordHeader, RecordKind};
+use types::{ForeignOrigin, RecordHeader, RecordKind};
 
 use crate::error::Error;
+use crate::protocol::foreign::{ForeignRemoval, ForeignVersion};
 
 /// The ETags in an `If-Match` or `If-None-Match` header.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,8 +26,8 @@ impl EtagPattern {
     }
 }
 
-/// The condition that the current version must meet for a change to proceed (RFC 9110, section 13;
-/// S3 conditional writes).
+/// The condition under which a change proceeds: on the current version (RFC 9110, section 13; S3
+/// conditional writes), or on the version that a change from another deployment names.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Preconditions {
     /// No condition.
@@ -35,9 +36,27 @@ pub enum Preconditions {
     IfMatch(EtagPattern),
     /// `If-None-Match`: the object does not exist, or its ETag does not match.
     IfNoneMatch(EtagPattern),
+    /// This version does not exist yet. The new object or delete marker takes its identity.
+    Foreign(ForeignVersion),
+    /// The version to delete is the one that another deployment has removed.
+    ForeignRemoval(ForeignRemoval),
 }
 
 impl Preconditions {
+    /// Returns how the change arrives, if it was made in another deployment.
+    pub fn foreign_origin(&self) -> Option<ForeignOrigin> {
+        match self {
+            Self::Foreign(version) => Some(version.origin),
+            Self::ForeignRemoval(removal) => Some(removal.origin),
+            Self::Unconditional | Self::IfMatch(_) | Self::IfNoneMatch(_) => None,
+        }
+    }
+
+    /// Returns whether the condition depends on the current version.
+    pub(crate) fn tests_current_version(&self) -> bool {
+        matches!(self, Self::IfMatch(_) | Self::IfNoneMatch(_))
+    }
+
     /// Evaluates the condition against the current version. A delete marker counts as absent.
     ///
     /// # Errors
@@ -47,7 +66,8 @@ impl Preconditions {
     pub fn check(&self, current: Option<&RecordHeader>) -> Result<(), Error> {
         let current = current.filter(|header| header.kind == RecordKind::Object);
         match (self, current) {
-            (Self::Unconditional, _) | (Self::IfNoneMatch(_), None) => Ok(()),
+            (Self::Unconditional | Self::Foreign(_) | Self::ForeignRemoval(_), _)
+            | (Self::IfNoneMatch(_), None) => Ok(()),
             (Self::IfMatch(_), None) => Err(Error::NoSuchKey),
             (Self::IfMatch(etags), Some(header)) if etags.matches(header) => Ok(()),
             (Self::IfNoneMatch(etags), Some(header)) if !etags.matches(header) => Ok(()),

@@ -9,6 +9,7 @@ use types::{DataLocation, Etag, Retention, SequenceNumber, StorageClass, Timesta
 
 use crate::encoding::block::EncodedBlock;
 use crate::error::Error;
+use crate::protocol::foreign::ForeignMetadata;
 use crate::protocol::preconditions::Preconditions;
 use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
 
@@ -121,6 +122,8 @@ pub(crate) enum MetadataUpdate {
     Retention(RetentionChange),
     /// Place or lift a legal hold.
     LegalHold(bool),
+    /// Merge the tags and the lock from another deployment.
+    Foreign(Box<ForeignMetadata>),
 }
 
 impl MetadataUpdate {
@@ -134,6 +137,8 @@ impl MetadataUpdate {
             Self::Tags(tags) => metadata.tags.clone_from(tags),
             Self::Retention(change) => metadata.lock.retention = change.retention,
             Self::LegalHold(is_on) => metadata.lock.legal_hold = Some(*is_on),
+            // The result depends on the version and the time: see `ErasureSet::merge_foreign`.
+            Self::Foreign(_) => {}
             Self::Envelope { old, new } => {
                 let stored = metadata.envelope.as_mut().filter(|stored| **stored == *old);
                 *stored.ok_or(Error::PreconditionFailed)? = new.to_vec();

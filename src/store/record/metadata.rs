@@ -11,8 +11,9 @@ use bytes::Bytes;
 use crypto::{EncryptedPart, EnvelopeContext, Salt, VersionMacTag};
 use drive::FormatLevel;
 use types::{
-    BucketId, DataId, DataLocation, DeploymentId, Geometry, ObjectKey, ObjectLock, Retention,
-    RetentionMode, SequenceNumber, Timestamp,
+    BucketId, ChangeTimes, DataId, DataLocation, DeploymentId, ForeignOrigin, Geometry,
+    NanoTimestamp, ObjectKey, ObjectLock, Retention, RetentionMode, SequenceNumber, Timestamp,
+    VersionId,
 };
 
 use self::MetadataDecodeError::{Corrupt, TooNew};
@@ -188,6 +189,10 @@ pub struct ObjectMetadata {
     /// For uploads: whether clients must present the authentication tag of the upload ID. False for
     /// uploads that earlier builds created.
     pub has_tagged_id: bool,
+    /// For uploads: the ID that the object will get, if it is a foreign version.
+    pub foreign_upload: Option<(VersionId, ForeignOrigin)>,
+    /// When the tags and the lock last changed.
+    pub changed: ChangeTimes,
     /// The retention and legal hold. For uploads: those that the object will get.
     pub lock: ObjectLock,
     /// The tag and content of each section that a newer release added. They stay with the version
@@ -232,6 +237,11 @@ const TAGGED_ID: u8 = 10;
 /// `legal hold (1) ‖ retention mode (1) ‖ retain-until date in Unix milliseconds (8)`. A code of 0
 /// means that the value is not set.
 const OBJECT_LOCK: u8 = MUST_UNDERSTAND | 11;
+/// `tags (8) ‖ retention (8) ‖ legal hold (8)`, in Unix nanoseconds. 0 means that a time is not set.
+const CHANGE_TIMES: u8 = 12;
+/// `origin (1) ‖ version ID (16)`. The origin is 1 for a replica and 2 for an import, and the ID is
+/// zero for `null`.
+const FOREIGN_UPLOAD: u8 = MUST_UNDERSTAND | 13;
 
 /// Returns the level that the cluster must have reached before a section is stored.
 ///
@@ -239,6 +249,7 @@ const OBJECT_LOCK: u8 = MUST_UNDERSTAND | 11;
 /// a new level; without one it can never be committed.
 fn section_level(tag: u8) -> FormatLevel {
     match tag {
+        CHANGE_TIMES | FOREIGN_UPLOAD => FormatLevel::DATA_SERVICES,
         OBJECT_LOCK => FormatLevel::OBJECT_LOCK,
         ..MUST_UNDERSTAND => FormatLevel::INITIAL,
         MUST_UNDERSTAND.. => FormatLevel(u8::MAX),
@@ -302,6 +313,7 @@ impl ObjectMetadata {
         if self.has_tagged_id {
             put_section(&mut out, TAGGED_ID, |_| {});
         }
+        put_foreign_sections(&mut out, self);
         if !self.lock.is_empty() {
             put_section(&mut out, OBJECT_LOCK, |out| put_lock(out, self.lock));
         }
@@ -368,6 +380,8 @@ impl ObjectMetadata {
                 ENVELOPE => metadata.envelope = Some(content.0.to_vec()),
                 VERSION_MAC => metadata.version_mac = Some(content.array()?),
                 UPLOAD => metadata.upload = Some(SequenceNumber::from_bytes(content.array()?)),
+                CHANGE_TIMES => metadata.changed = content.change_times()?,
+                FOREIGN_UPLOAD => metadata.foreign_upload = Some(content.foreign_upload()?),
                 TAGGED_ID => metadata.has_tagged_id = true,
                 OBJECT_LOCK => metadata.lock = content.lock()?,
                 MUST_UNDERSTAND.. => return Err(TooNew),
@@ -413,6 +427,27 @@ fn put_checksum(out: &mut Vec<u8>, checksum: &Checksum) {
     put_checksum_kind(out, checksum.kind);
     out.extend_from_slice(&checksum.composite.unwrap_or(0).to_le_bytes());
     put_bytes(out, &checksum.sum);
+}
+
+fn put_foreign_sections(out: &mut Vec<u8>, metadata: &ObjectMetadata) {
+    let changed = metadata.changed;
+    if !changed.is_empty() {
+        let times = [changed.tags, changed.retention, changed.legal_hold];
+        let times = times.map(|time| time.map_or(0, NanoTimestamp::as_nanos).to_le_bytes());
+        put_section(out, CHANGE_TIMES, |out| out.extend(times.as_flattened()));
+    }
+    if let Some((version, origin)) = metadata.foreign_upload {
+        put_section(out, FOREIGN_UPLOAD, |out| {
+            out.push(match origin {
+                ForeignOrigin::Replica => 1,
+                ForeignOrigin::Import => 2,
+            });
+            out.extend(match version {
+                VersionId::Null => [0; 16],
+                VersionId::Versioned(id) => id.to_bytes(),
+            });
+        });
+    }
 }
 
 fn put_lock(out: &mut Vec<u8>, lock: ObjectLock) {
@@ -512,6 +547,31 @@ impl<'a> Decoder<'a> {
         Ok(ChecksumRequirement { kind, form })
     }
 
+    fn change_times(&mut self) -> Result<ChangeTimes, MetadataDecodeError> {
+        let mut time = || {
+            let nanos = self.array().map(u64::from_le_bytes);
+            nanos.map(|nanos| (nanos > 0).then_some(NanoTimestamp::from_nanos(nanos)))
+        };
+        Ok(ChangeTimes {
+            tags: time()?,
+            retention: time()?,
+            legal_hold: time()?,
+        })
+    }
+
+    fn foreign_upload(&mut self) -> Result<(VersionId, ForeignOrigin), MetadataDecodeError> {
+        let origin = match self.byte()? {
+            1 => ForeignOrigin::Replica,
+            2 => ForeignOrigin::Import,
+            _ => return Err(Corrupt),
+        };
+        let version = match SequenceNumber::from_bytes(self.array()?) {
+            SequenceNumber::ZERO => VersionId::Null,
+            id => VersionId::Versioned(id),
+        };
+        Ok((version, origin))
+    }
+
     fn lock(&mut self) -> Result<ObjectLock, MetadataDecodeError> {
         let legal_hold = match self.byte()? {
             0 => None,
@@ -607,6 +667,8 @@ mod tests {
             version_mac: Some([9; 16]),
             upload: Some(SequenceNumber::new(types::Epoch::new(0, 2), 3)),
             has_tagged_id: true,
+            foreign_upload: None,
+            changed: ChangeTimes::default(),
             lock: ObjectLock::default(),
             unknown_sections: Vec::new(),
         }
@@ -635,6 +697,28 @@ mod tests {
         let bytes = [3, 0x8b, 10, 0, 0, 0, 1, 2, 2, 1, 0, 0, 0, 0, 0, 0];
         assert_eq!(metadata.encode(), bytes[..]);
         assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
+    }
+
+    #[test]
+    fn foreign_sections_have_a_stable_encoding_and_raise_the_level() {
+        let id = VersionId::Versioned(SequenceNumber::from_bytes([9; 16]));
+        let metadata = ObjectMetadata {
+            changed: ChangeTimes {
+                retention: Some(NanoTimestamp::from_nanos(258)),
+                ..ChangeTimes::default()
+            },
+            foreign_upload: Some((id, ForeignOrigin::Import)),
+            ..ObjectMetadata::default()
+        };
+        let times = [[0; 8], [2, 1, 0, 0, 0, 0, 0, 0], [0; 8]];
+        let sections: [&[u8]; 4] = [
+            &[4, 12, 24, 0, 0, 0],
+            times.as_flattened(),
+            &[0x8d, 17, 0, 0, 0, 2],
+            &[9; 16],
+        ];
+        assert_eq!(metadata.encode(), sections.concat());
+        assert_eq!(ObjectMetadata::decode(&sections.concat()), Ok(metadata));
     }
 
     #[test]

@@ -59,6 +59,12 @@ impl ErasureSet {
         }
     }
 
+    /// Returns whether the cluster's format level permits foreign versions and change times.
+    pub(crate) fn supports_foreign_versions(&self) -> bool {
+        let source = self.bucket_state.get();
+        source.is_some_and(|it| it.format_level() >= FormatLevel::DATA_SERVICES)
+    }
+
     /// Returns whether a key can have records with a lock.
     pub(crate) fn may_hold_locks(&self, loc: &KeyLocation) -> bool {
         let source = self.bucket_state.get();

@@ -8,8 +8,9 @@ use drive::{CommitWatermark, Fence, RecordKey};
 use parking_lot::Mutex;
 use quorum::Sequencer;
 use tokio::time::Instant;
-use types::{Epoch, SequenceNumber, Slot};
+use types::{DeploymentId, Epoch, SequenceNumber, Slot};
 
+use crate::encoding::digest::md5_of;
 use crate::error::{Cause, Error};
 use crate::set::key_locks::{KeyGuard, KeyLocks, LockPriority};
 
@@ -19,6 +20,17 @@ pub(crate) const NOT_LEASEHOLDER: Error = Error::Unavailable(Cause::NotLeasehold
 pub(crate) const LEASE_LOST: Error = Error::Unavailable(Cause::LeaseLost);
 /// A drive rejected the request's fence. No change was sequenced.
 pub(crate) const FENCED: Error = Error::Unavailable(Cause::Fenced);
+
+/// More sequence numbers than one lease can issue.
+const LEASE_SEQUENCES_MAX: u64 = 1 << 48;
+
+/// Returns the sequence after which the leases of a deployment start to count, between 2^61 and
+/// 2^62. It makes version IDs unique across deployments (decision 0066).
+fn sequence_base(deployment: DeploymentId) -> u64 {
+    // Hashed, because version IDs are public and the deployment ID keys the placement of objects.
+    let digest = SequenceNumber::from_bytes(md5_of(&deployment.to_bytes()));
+    (digest.sequence >> 3) | (1 << 61)
+}
 
 /// Returns whether an error guarantees that no change was sequenced, so that the request can be
 /// routed to another leaseholder (commit rule 9, forwarding).
@@ -75,13 +87,15 @@ pub(crate) struct Leaseholder {
     slots: Vec<Mutex<SlotState>>,
     /// The set's membership index, packed.
     membership: AtomicU64,
+    sequence_base: u64,
     locks: KeyLocks,
     dirty: Mutex<Vec<Slot>>,
 }
 
 impl Leaseholder {
-    pub(crate) fn new(membership: Epoch) -> Self {
+    pub(crate) fn new(deployment: DeploymentId, membership: Epoch) -> Self {
         Self {
+            sequence_base: sequence_base(deployment),
             membership: AtomicU64::new(membership.as_u64()),
             slots: (0..Slot::COUNT).map(|_| Mutex::default()).collect(),
             locks: KeyLocks::new(),
@@ -89,10 +103,19 @@ impl Leaseholder {
         }
     }
 
+    /// Returns whether this deployment may have issued a sequence number. Earlier releases counted
+    /// from zero in every deployment.
+    pub(crate) fn may_have_issued(&self, seq: SequenceNumber) -> bool {
+        let counts_from = |base: u64| seq.sequence.wrapping_sub(base) < LEASE_SEQUENCES_MAX;
+        counts_from(self.sequence_base) || counts_from(0)
+    }
+
     /// Applies a grant to this process, replacing any older lease on the slot.
     pub(crate) fn grant(&self, slot: Slot, epoch: Epoch) {
+        let mut sequencer = Sequencer::new(epoch);
+        sequencer.skip_to(SequenceNumber::new(epoch, self.sequence_base));
         let state = LeaseState {
-            sequencer: Sequencer::new(epoch),
+            sequencer,
             epoch,
             dirty: false,
             fence_raised: false,

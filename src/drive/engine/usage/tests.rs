@@ -473,3 +473,25 @@ fn damaged_index_block_does_not_fail_flush_and_causes_full_count() {
     fixture.finish_full_count();
     assert_eq!(fixture.bytes(), Some(10_000));
 }
+
+#[test]
+fn late_version_counts_as_current_only_if_it_ranks_highest() {
+    for (late_ms, objects) in [(1, 0), (3, 1)] {
+        let version = |created, kind, millis, is_late| RecordHeader {
+            kind,
+            version: VersionId::Versioned(types::SequenceNumber::from_bytes([created; 16])),
+            modified: types::Timestamp::from_millis(millis),
+            foreign: Some(types::Foreign {
+                origin: types::ForeignOrigin::Import,
+                nanos: 0,
+                is_late,
+            }),
+            ..crate::engine::index_value::tests::sample_header(created.into(), created.into())
+        };
+        let mut usage = crate::usage::KeyUsage::default();
+        usage.add_record(&version(2, RecordKind::Object, late_ms, true));
+        usage.add_record(&version(1, RecordKind::DeleteMarker, 2, false));
+        let counters = usage.finish(crate::KeySpace::Objects);
+        assert_eq!((counters.objects, counters.versions), (objects, 1));
+    }
+}

@@ -136,6 +136,7 @@ impl Record {
                 DataLocation::None
             },
             data_id: DataId::from_bytes(u128::from(self.with_mark(false).0).to_be_bytes()),
+            foreign: None,
         }
     }
 

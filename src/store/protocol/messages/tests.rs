@@ -203,6 +203,7 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
         class: StorageClass::Standard,
         location: DataLocation::Parts,
         data_id: types::DataId::from_bytes([6; 16]),
+        foreign: None,
     };
     let headers = vec((arb_seq(), any::<u64>()).prop_map(header), 0..5).boxed();
     let written = arb_seq().prop_map(|seq| PutOutput {

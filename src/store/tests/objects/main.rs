@@ -13,6 +13,7 @@ mod encrypted;
 mod faults;
 mod fencing;
 mod fixture;
+mod foreign;
 mod format_level;
 mod heal_scan;
 mod heal_yield;

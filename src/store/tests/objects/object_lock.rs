@@ -20,7 +20,7 @@ use crate::fixture::{
 
 const LOCKED: Option<Error> = Some(Error::ObjectLocked);
 
-fn day(number: u64) -> Timestamp {
+pub(crate) fn day(number: u64) -> Timestamp {
     Timestamp::from_millis(number * 86_400_000)
 }
 
@@ -34,11 +34,11 @@ struct Conditions {
 }
 
 #[derive(Clone)]
-struct Cluster(Arc<Mutex<Conditions>>);
+pub(crate) struct Cluster(Arc<Mutex<Conditions>>);
 
 impl Cluster {
     /// Starts a store on day 10, with an unversioned bucket.
-    fn start(fixture: &Fixture) -> (Self, Arc<Store>) {
+    pub(crate) fn start(fixture: &Fixture) -> (Self, Arc<Store>) {
         let cluster = Self(Arc::new(Mutex::new(Conditions {
             versioning: Versioning::Off,
             lock: None,
@@ -52,7 +52,7 @@ impl Cluster {
         (cluster, store)
     }
 
-    fn enable_lock(&self, default_retention: Option<DefaultRetention>) {
+    pub(crate) fn enable_lock(&self, default_retention: Option<DefaultRetention>) {
         let mut conditions = self.0.lock();
         conditions.versioning = Versioning::Enabled;
         conditions.lock = Some(ObjectLockConfig { default_retention });

@@ -1,0 +1,235 @@
+//! Applies changes that were made in another deployment, so that the result does not depend on
+//! their order of arrival or on repetitions (decision 0066).
+
+use std::sync::Arc;
+
+use drive::VersionSelector;
+use quorum::{History, ProtocolRule, is_rule_disabled};
+use types::{
+    ChangeTimes, Epoch, Foreign, NanoTimestamp, RecordHeader, Retention, RetentionMode,
+    SequenceNumber, Timestamp, VersionId,
+};
+
+use crate::commit::recovery::{WaitFor, recover_key_presuming};
+use crate::error::{Cause, Error};
+use crate::object::lock::Removal;
+use crate::protocol::foreign::{ForeignMetadata, ForeignVersion};
+use crate::protocol::preconditions::Preconditions;
+use crate::protocol::write::MetadataUpdate;
+use crate::record::location::KeyLocation;
+use crate::record::metadata::ObjectMetadata;
+use crate::set::ErasureSet;
+use crate::set::key_locks::KeyGuard;
+use crate::set::leaseholder::{LEASE_LOST, Lease};
+
+/// How far a local write advances its time to follow a local version, in milliseconds. A larger
+/// difference comes from a wrong clock, and must not spread to the key's later versions.
+const CLOCK_SKEW_MAX_MS: u64 = 15 * 60 * 1000;
+
+/// Returns the selector for all records with an ID, whenever they were created.
+pub(crate) fn selector_of_id(id: VersionId) -> VersionSelector {
+    match id {
+        VersionId::Null => VersionSelector::Null,
+        VersionId::Versioned(id) => VersionSelector::Id(id),
+    }
+}
+
+/// Gives a new version its position among those of `history`, which is `None` if the write
+/// replaces them all.
+///
+/// A foreign version takes the identity that it has in its source. A local one gets a later time
+/// than the current version, so that other deployments rank it as this one does.
+pub(crate) fn place_version(
+    header: &mut RecordHeader,
+    preconditions: &Preconditions,
+    history: Option<&History>,
+) -> Result<(), Error> {
+    let current = history.and_then(History::current).map(|it| it.header);
+    let Preconditions::Foreign(foreign) = preconditions else {
+        let limit = header
+            .modified
+            .as_millis()
+            .saturating_add(CLOCK_SKEW_MAX_MS);
+        if let Some(current) =
+            current.filter(|it| it.foreign.is_some() || it.modified.as_millis() < limit)
+        {
+            let next = Timestamp::from_millis(current.modified.as_millis().saturating_add(1));
+            header.modified = header.modified.max(next);
+        }
+        return Ok(());
+    };
+    // The read of the history may have completed an interrupted attempt of the same write.
+    for version in history.iter().flat_map(|history| &history.versions) {
+        let is_proven = !history.is_some_and(|it| it.presumed.contains(&version.header));
+        if version.header.version == foreign.id && !version.is_tombstone() && is_proven {
+            check_repeat(foreign, &version.header)?;
+        }
+    }
+    let mut fields = Foreign {
+        origin: foreign.origin,
+        nanos: foreign.modified.submilli_nanos(),
+        is_late: false,
+    };
+    if foreign.id == VersionId::Null && history.is_some() {
+        // Without a predecessor this would be a blind put, which voids nothing. An interrupted
+        // version could then appear below it, although it ranks higher.
+        header.prev = header.prev.max(SequenceNumber::new(Epoch::default(), 1));
+    }
+    header.version = foreign.id;
+    header.modified = foreign.modified.to_timestamp();
+    header.etag = foreign.etag.unwrap_or(header.etag);
+    header.foreign = Some(fields);
+    fields.is_late = current.is_some_and(|current| current.outranks(header))
+        && !is_rule_disabled(ProtocolRule::FlagLateVersions);
+    header.foreign = Some(fields);
+    Ok(())
+}
+
+fn check_repeat(foreign: &ForeignVersion, existing: &RecordHeader) -> Result<(), Error> {
+    match is_rule_disabled(ProtocolRule::ImportOnce) {
+        true => Ok(()),
+        false => foreign.check(existing),
+    }
+}
+
+/// Replaces the `stored` value and its change time if those that are `incoming` rank higher. All
+/// deployments rank alike, so they converge. `created` stands in for a missing stored time.
+fn keep_highest<T: Clone, R: Ord>(
+    stored: (&mut T, &mut Option<NanoTimestamp>),
+    incoming: (&T, Option<NanoTimestamp>),
+    created: NanoTimestamp,
+    rank: impl Fn(&T, NanoTimestamp) -> R,
+) {
+    let ((value, time), (new_value, new_time)) = (stored, incoming);
+    if new_time
+        .is_some_and(|new_time| rank(new_value, new_time) > rank(value, time.unwrap_or(created)))
+    {
+        (*value, *time) = (new_value.clone(), new_time);
+    }
+}
+
+impl ErasureSet {
+    /// Fails unless a foreign version may be created under `lease`.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`ForeignVersion::check`], and of [`Self::check_removable`] for a null version that
+    /// would be replaced.
+    pub(crate) async fn check_importable(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        guard: &KeyGuard,
+        lease: Lease,
+        foreign: &ForeignVersion,
+    ) -> Result<(), Error> {
+        if !self.supports_foreign_versions() {
+            return Err(Error::Unavailable(Cause::FormatLevelTooLow));
+        }
+        let (key, selector) = (&loc.record_key, selector_of_id(foreign.id));
+        let recovered =
+            recover_key_presuming(self, guard, key, loc.slot, selector, WaitFor::Quorum).await?;
+        if recovered.lease != lease {
+            return Err(LEASE_LOST);
+        }
+        recovered.require_proof()?;
+        match recovered.history.versions.first() {
+            Some(existing) if !existing.is_tombstone() => {
+                check_repeat(foreign, &existing.header)?;
+                self.check_removable(
+                    loc,
+                    &existing.header,
+                    &recovered.responses,
+                    Removal::Ordinary,
+                )
+                .await
+            }
+            // A lookup by `created_seq` needs this tombstone until it is collected, and would not
+            // see the record that superseded it.
+            Some(tombstone) if tombstone.header.has_native_id() => Err(Error::VersionConflict),
+            _ => Ok(()),
+        }
+    }
+
+    /// Merges foreign tags and lock into the metadata of a version. Returns whether it changed.
+    ///
+    /// The later change wins, except against COMPLIANCE retention that has not expired.
+    pub(crate) fn merge_foreign(
+        &self,
+        loc: &KeyLocation,
+        header: &RecordHeader,
+        foreign: &ForeignMetadata,
+        metadata: &mut ObjectMetadata,
+    ) -> Result<bool, Error> {
+        if header.modified != foreign.modified {
+            return Err(Error::VersionConflict);
+        }
+        let (new, created) = (&foreign.values, header.modified.into());
+        let ObjectMetadata {
+            tags,
+            lock,
+            changed,
+            ..
+        } = metadata;
+        let before = (tags.clone(), *lock, *changed);
+        // MinIO removes tags without advancing their time.
+        keep_highest(
+            (tags, &mut changed.tags),
+            (&new.tags, new.changed.tags),
+            created,
+            |tags, time| (time, tags.is_empty(), tags.clone()),
+        );
+        keep_highest(
+            (&mut lock.legal_hold, &mut changed.legal_hold),
+            (&new.lock.legal_hold, new.changed.legal_hold),
+            created,
+            |is_on, time| (time, *is_on),
+        );
+        let is_compliance = |it: &Retention| it.mode == RetentionMode::Compliance;
+        let (old, now) = (lock.retention, self.majority_time());
+        let needs_clock = new.changed.retention.is_some()
+            && old != new.lock.retention
+            && old.iter().chain(&new.lock.retention).any(is_compliance);
+        if needs_clock && now.is_none() {
+            return Err(Error::Unavailable(Cause::ClockNotConfirmed));
+        }
+        keep_highest(
+            (&mut lock.retention, &mut changed.retention),
+            (&new.lock.retention, new.changed.retention),
+            created,
+            |retention, time| {
+                let binding = retention.filter(|it| is_compliance(it) && Some(it.until) > now);
+                (
+                    binding.map(|it| it.until),
+                    time,
+                    retention.map(|it| (it.until, is_compliance(&it))),
+                )
+            },
+        );
+        if *lock != before.1 {
+            self.check_lock_enabled(loc)?;
+            self.check_retention_change(old, lock.retention, foreign.bypass_governance)?;
+        }
+        Ok((&*tags, *lock, *changed) != (&before.0, before.1, before.2))
+    }
+
+    /// Records the time of a local change. It exceeds the time of the change that it replaces,
+    /// whichever clock that came from.
+    pub(crate) fn record_change_time(
+        &self,
+        header: &RecordHeader,
+        update: &MetadataUpdate,
+        changed: &mut ChangeTimes,
+    ) {
+        let time = match update {
+            MetadataUpdate::Tags(_) => &mut changed.tags,
+            MetadataUpdate::Retention(_) => &mut changed.retention,
+            MetadataUpdate::LegalHold(_) => &mut changed.legal_hold,
+            _ => return,
+        };
+        if self.supports_foreign_versions() {
+            let now = NanoTimestamp::from(self.majority_time().unwrap_or_default());
+            let replaced = time.unwrap_or_else(|| header.precise_modified());
+            *time = Some(now.max(replaced.add_nanos(1)));
+        }
+    }
+}
