@@ -71,7 +71,7 @@ impl Action {
         let name = self.as_str();
         self.is_s3()
             && !name.contains("Bucket")
-            && ["Object", "Multipart", "Retention"]
+            && ["Object", "Multipart", "Replicate", "Retention"]
                 .iter()
                 .any(|word| name.contains(word))
     }
@@ -257,6 +257,12 @@ actions! {
         PutObjectVersionAcl
         /// Set a version's tags.
         PutObjectVersionTagging
+        /// Apply a delete marker or a version deletion from another deployment.
+        ReplicateDelete
+        /// Write a version with the ID and modification time that it has in another deployment.
+        ReplicateObject
+        /// Apply the tags that a version has in another deployment.
+        ReplicateTags
     }
     "admin" {
         /// Add users to a group.

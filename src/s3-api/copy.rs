@@ -20,7 +20,10 @@ use crate::multipart::{
     PART_MAX, checksum_spec, part_algorithm, part_checksum, to_part_number, upload_sse,
 };
 use crate::object::lock::check_new_lock;
-use crate::object::{ReadStarter, new_metadata, preconditions, store_versioning, with_version};
+use crate::object::{
+    ReadStarter, check_preconditions, foreign, new_metadata, preconditions, store_versioning,
+    with_version,
+};
 use crate::request::S3Request;
 use crate::request::authorization::authorize_copied_tags;
 use crate::response::{ObjectBytes, S3Response};
@@ -223,8 +226,11 @@ pub(crate) async fn object(
     op: &CopyObject,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
+    if let Some(request) = req.foreign.as_deref() {
+        return foreign::update_metadata(handler, op, (req, request)).await;
+    }
     let bucket = req.bucket(&op.bucket)?;
-    check_new_lock(&bucket, op.new.lock, req.now)?;
+    check_new_lock(&bucket, op.new.lock, req)?;
     let select_range = |source: &RecordHeader, sse_mode: Option<&SseMode>| {
         full_copy_range(
             op,
@@ -258,11 +264,7 @@ pub(crate) async fn object(
         now: req.now,
     };
     let reservation = handler.quotas.reserve(&bucket, extent.1)?;
-    let checked = handler
-        .store
-        .check_preconditions(bucket.id(), &op.key, &put.preconditions)
-        .await;
-    checked.map_err(|error| map_store_error(&error))?;
+    check_preconditions(handler, object_ref, &put.preconditions).await?;
     let reservation = reservation.start_write(req.body_complete());
     let written = handler
         .store

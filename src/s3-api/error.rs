@@ -11,6 +11,7 @@ pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
         Error::NoSuchUpload => ErrorCode::NoSuchUpload,
         Error::InvalidPart(_) => ErrorCode::InvalidPart,
         Error::PreconditionFailed => ErrorCode::PreconditionFailed,
+        Error::VersionConflict => ErrorCode::VersionConflict,
         Error::ObjectLocked => {
             let message = "Access Denied because object protected by object lock.";
             return S3Error::new(ErrorCode::AccessDenied, message);

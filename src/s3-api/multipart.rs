@@ -21,7 +21,9 @@ use crate::expiration::{expiration_of, with_abort_date, with_expiration};
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum, to_stored_kind};
 use crate::object::lock::check_new_lock;
-use crate::object::{new_metadata, preconditions, store_versioning, with_version};
+use crate::object::{
+    check_preconditions, foreign, new_metadata, preconditions, store_versioning, with_version,
+};
 use crate::request::authorization::look_up;
 use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::S3Response;
@@ -43,6 +45,17 @@ pub(crate) fn checksum_spec(upload: &Upload) -> Option<ChecksumSpec> {
             ChecksumForm::FullObject => ChecksumType::FullObject,
         },
     })
+}
+
+/// Reverses [`checksum_spec`].
+fn to_requirement(spec: ChecksumSpec) -> ChecksumRequirement {
+    ChecksumRequirement {
+        kind: to_stored_kind(spec.algorithm),
+        form: match spec.kind {
+            ChecksumType::Composite => ChecksumForm::Composite,
+            ChecksumType::FullObject => ChecksumForm::FullObject,
+        },
+    }
 }
 
 /// Returns the algorithm of the checksum to store for a part that declares none.
@@ -69,29 +82,25 @@ pub(crate) async fn create(
     let bucket = req.bucket(&op.bucket)?;
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
-    check_new_lock(&bucket, op.new.lock, req.now)?;
-    if !op.conditions.is_empty() {
-        let expected = preconditions(handler, (bucket.id(), &op.key), &op.conditions)?;
-        let checked = handler
-            .store
-            .check_preconditions(bucket.id(), &op.key, &expected)
-            .await;
-        checked.map_err(|error| map_store_error(&error))?;
-    }
+    check_new_lock(&bucket, op.new.lock, req)?;
     let class = op.new.storage_class;
-    let spec = op.checksum.map(|spec| ChecksumRequirement {
-        kind: to_stored_kind(spec.algorithm),
-        form: match spec.kind {
-            ChecksumType::Composite => ChecksumForm::Composite,
-            ChecksumType::FullObject => ChecksumForm::FullObject,
-        },
-    });
     let mut metadata = ObjectMetadata {
-        required_checksum: spec,
+        required_checksum: op.checksum.map(to_requirement),
         has_tagged_id: true,
         ..new_metadata(op.new)
     };
     let sse_mode = sse::for_new_object(handler, (&bucket, &op.key), req, &mut metadata).await?;
+    let object = (bucket.id(), &op.key);
+    let mut expected = preconditions(handler, object, &op.conditions)?;
+    if let Some(request) = req.foreign.as_deref() {
+        metadata.foreign_upload = Some((request.require_version()?, request.origin));
+        metadata.changed = request.changed;
+        // MinIO sends the time only with the completion.
+        if request.modified.is_some() {
+            expected = foreign::new_version(handler, (object, sse_mode.as_ref()), request)?;
+        }
+    }
+    check_preconditions(handler, object, &expected).await?;
     let new = NewUpload {
         metadata,
         class,
@@ -314,7 +323,10 @@ pub(crate) async fn complete(
         attempts += 1;
         let found = match load_with_parts(handler, bucket.id(), &op.key, id).await {
             Err(store::Error::NoSuchUpload) => {
-                let etag = expected_etag(&requested).ok_or(ErrorCode::NoSuchUpload)?;
+                let etag = req.foreign.as_ref().and_then(|it| it.etag);
+                let etag = etag
+                    .or_else(|| expected_etag(&requested))
+                    .ok_or(ErrorCode::NoSuchUpload)?;
                 let written = find_completed(handler, object, id, etag, now).await;
                 sse_mode = sse_of_completed(handler, object, &req, written.as_ref().ok()).await;
                 break written;
@@ -334,20 +346,17 @@ pub(crate) async fn complete(
         let (size, tags) = (sizes.sum(), &upload.metadata.tags);
         handler.quotas.check_completion(&bucket, size)?;
         expiration = expiration_of(handler, (&bucket, &op.key), size, tags, now);
+        let foreign = foreign::completed_version(handler, (object, sse_mode), &req, &upload)?;
         let complete = CompleteParams {
             versioning: store_versioning(&bucket, &op.key),
-            preconditions: conditions.clone(),
+            preconditions: foreign.unwrap_or_else(|| conditions.clone()),
             parts: validated.parts,
-            etag: stored_etag(handler, object, sse_mode, validated.etag),
+            etag: sse::stored_etag(handler, object, sse_mode, validated.etag),
             checksum,
             now,
         };
-        let result = handler
-            .store
-            .multipart()
-            .complete(bucket.id(), &op.key, id, &complete)
-            .await;
-        match result {
+        let uploads = handler.store.multipart();
+        match uploads.complete(bucket.id(), &op.key, id, &complete).await {
             // A part was replaced, or another request completed the upload. Validate again.
             Err(store::Error::InvalidPart(_) | store::Error::NoSuchUpload)
                 if attempts < COMPLETE_ATTEMPTS_MAX => {}
@@ -360,19 +369,6 @@ pub(crate) async fn complete(
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     let response = with_expiration(complete_response(op, url, &written, versioned), expiration);
     Ok(sse::add_headers(response, sse_mode.as_ref()))
-}
-
-/// Returns an ETag in the form in which the drives store it.
-fn stored_etag(
-    handler: &S3Handler,
-    object: ObjectRef<'_>,
-    sse_mode: Option<&SseMode>,
-    etag: Etag,
-) -> Etag {
-    match sse_mode.is_some_and(SseMode::encrypts_etag) {
-        true => sse::encrypt_etag(handler, object, etag),
-        false => etag,
-    }
 }
 
 /// Returns the encryption for a completion. An SSE-C key is required only if the object's checksum

@@ -2,6 +2,7 @@
 
 pub(crate) mod attributes;
 pub(crate) mod force_delete;
+pub(crate) mod foreign;
 pub(crate) mod form;
 pub(crate) mod lock;
 pub(crate) mod tagging;
@@ -85,6 +86,18 @@ pub(crate) fn preconditions(
     }
 }
 
+/// Checks a write's preconditions before its data is received. The store checks them again.
+pub(crate) async fn check_preconditions(
+    handler: &S3Handler,
+    (bucket, key): ObjectRef<'_>,
+    preconditions: &Preconditions,
+) -> Result<(), S3Error> {
+    let checked = handler
+        .store
+        .check_preconditions(bucket, key, preconditions);
+    checked.await.map_err(|error| map_store_error(&error))
+}
+
 /// Converts a request's headers, tags and lock to the metadata of a new version.
 pub(crate) fn new_metadata(new: NewObject) -> ObjectMetadata {
     let fields = [
@@ -115,7 +128,10 @@ pub(crate) async fn put(
     req.bucket(&op.bucket)?;
     let (req, body) = req.take_body(ObjectMetadata::default())?;
     body.require_declared_size()?;
-    Ok(write(handler, op, &req, body).await?.0)
+    match req.foreign.as_deref() {
+        Some(foreign) => Box::pin(foreign::put(handler, op, (&req, foreign), body)).await,
+        None => Ok(write(handler, op, &req, body).await?.0),
+    }
 }
 
 /// Stores an object. Returns the `PutObject` response and the object's ETag.
@@ -128,10 +144,10 @@ pub(crate) async fn write(
     let bucket = req.bucket(&op.bucket)?;
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
-    lock::check_new_lock(&bucket, op.new.lock, req.now)?;
-    let class = op.new.storage_class;
-    let now = req.now;
+    lock::check_new_lock(&bucket, op.new.lock, req)?;
+    let (class, now, foreign) = (op.new.storage_class, req.now, req.foreign.as_deref());
     body.metadata = new_metadata(op.new);
+    body.metadata.changed = foreign.map(|it| it.changed).unwrap_or_default();
     let tags = body.metadata.tags.clone();
     body.ensure_checksum(ChecksumAlgorithm::DEFAULT);
     let object_ref = (bucket.id(), &op.key);
@@ -140,6 +156,10 @@ pub(crate) async fn write(
     if body.size() > PUT_MAX {
         return Err(ErrorCode::EntityTooLarge.into());
     }
+    let preconditions = match foreign {
+        Some(foreign) => foreign::new_version(handler, (object_ref, sse_mode.as_ref()), foreign)?,
+        None => preconditions(handler, object_ref, &op.conditions)?,
+    };
     let (check_early, verify_md5) = (body.should_reject_early(), body.has_md5());
     let extent = (0, body.size());
     let body = ReauthorizedBody { handler, req, body };
@@ -152,18 +172,14 @@ pub(crate) async fn write(
     )?;
     let put = PutParams {
         versioning: store_versioning(&bucket, &op.key),
-        preconditions: preconditions(handler, object_ref, &op.conditions)?,
+        preconditions,
         size: body.size(),
         class,
         now,
     };
     let reservation = handler.quotas.reserve(&bucket, extent.1)?;
     if check_early {
-        let checked = handler
-            .store
-            .check_preconditions(bucket.id(), &op.key, &put.preconditions)
-            .await;
-        checked.map_err(|error| map_store_error(&error))?;
+        check_preconditions(handler, object_ref, &put.preconditions).await?;
     }
     let reservation = reservation.start_write(req.body_complete());
     let written = handler
@@ -176,23 +192,31 @@ pub(crate) async fn write(
         WriteError::Body(error) => error,
     })?;
     body.rewrap_if_outdated(written.version).await?;
-    let etag = body.client_etag(written.etag);
-    let modified = store::Body::finished_at(&body).unwrap_or(now);
+    let etag = foreign
+        .and_then(|it| it.etag)
+        .unwrap_or(body.client_etag(written.etag));
+    let modified = foreign.and_then(|it| Some(it.modified?.to_timestamp()));
+    let modified = modified.or(store::Body::finished_at(&body)).unwrap_or(now);
     let sse_mode = sse_mode.as_ref();
     sse::decrypt_checksums(sse_mode, &mut written.checksums)?;
     let response = S3Response::empty(StatusCode::OK).with_header(ETAG, &format!("\"{etag}\""));
     let expiration = expiration_of(handler, (&bucket, &op.key), extent.1, &tags, modified);
     let response = sse::add_headers(with_expiration(response, expiration), sse_mode);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
-    let mut response = with_version(response, versioned, written.version);
-    for checksum in &written.checksums {
+    let response = with_version(response, versioned, written.version);
+    Ok((with_checksums(response, &written.checksums), etag))
+}
+
+/// Adds the checksums of a new object to the response.
+fn with_checksums(mut response: S3Response, checksums: &[store::Checksum]) -> S3Response {
+    for checksum in checksums {
         if let Some(sum) = from_stored_checksum(checksum) {
             response = response
                 .with_header_str(sum.checksum.algorithm().header(), &sum.to_text())
                 .with_header_str("x-amz-checksum-type", sum.kind.as_str());
         }
     }
-    Ok((response, etag))
+    response
 }
 
 /// The version, range and status that a GET or HEAD will return.
@@ -460,6 +484,9 @@ fn add_object_headers(
     let target = (&op.bucket, &op.key, op.version);
     response = lock::add_headers(response, req, target, &plan.found);
     response = with_expiration(response, plan.expiration.clone());
+    if header.is_replica() {
+        response = response.with_header(foreign::REPLICATION_STATUS, "REPLICA");
+    }
     if !metadata.tags.is_empty() {
         response =
             response.with_header_str("x-amz-tagging-count", &metadata.tags.len().to_string());
@@ -468,9 +495,9 @@ fn add_object_headers(
         let name = s3_types::storage_class_name(header.class);
         response = response.with_header_str("x-amz-storage-class", name);
     }
-    if op.part_number.is_some()
-        && let Etag::Multipart(_, parts) = header.etag
-    {
+    if op.part_number.is_some() && matches!(header.etag, Etag::Multipart(..)) {
+        // A foreign version may be stored in other parts than its ETag counts.
+        let parts = metadata.extents.len().max(1);
         response = response.with_header_str("x-amz-mp-parts-count", &parts.to_string());
     }
     if plan.status == StatusCode::PARTIAL_CONTENT && !plan.range.is_empty() {
@@ -599,9 +626,16 @@ pub(crate) async fn delete(
     op: &DeleteObject,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
+    if let Some(foreign) = req.foreign.as_deref() {
+        return Box::pin(foreign::delete(handler, op, (req, foreign))).await;
+    }
     let object_ref = (req.bucket(&op.bucket)?.id(), &op.key);
     let conditions = preconditions(handler, object_ref, &op.conditions)?;
     let deleted = delete_one(handler, req, &op.bucket, &op.key, op.version, conditions).await?;
+    Ok(delete_response(deleted))
+}
+
+fn delete_response(deleted: store::DeleteOutput) -> S3Response {
     let mut response = S3Response::empty(StatusCode::NO_CONTENT);
     if deleted.marker {
         response = response.with_header(DELETE_MARKER, "true");
@@ -609,7 +643,7 @@ pub(crate) async fn delete(
     if let Some(version) = deleted.version {
         response = response.with_header(VERSION_ID, &version.to_string());
     }
-    Ok(response)
+    response
 }
 
 /// Number of entries of one `DeleteObjects` request that run concurrently.

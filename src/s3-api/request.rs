@@ -27,8 +27,8 @@ use iam::{
     RequestInfoCell,
 };
 use s3_types::{
-    BodyChecksum, BodyHeaders, CustomerKeys, Encryption, ErrorCode, Extension, ObjectOwnership, Op,
-    S3Error,
+    BodyChecksum, BodyHeaders, CustomerKeys, Encryption, ErrorCode, Extension, ForeignRequest,
+    ObjectOwnership, Op, S3Error,
 };
 use store::{Body, ObjectMetadata, StoredVersion};
 use types::{BucketName, Timestamp, VersionId};
@@ -70,6 +70,8 @@ pub(crate) struct S3Request {
     pub(crate) encryption: Option<Encryption>,
     /// The MinIO extension that replaces the operation's usual effect.
     pub(crate) extension: Option<Box<Extension>>,
+    /// Set if the write copies a change from another deployment.
+    pub(crate) foreign: Option<Box<ForeignRequest>>,
     /// The value of `x-amz-object-ownership`.
     pub(crate) ownership: Option<ObjectOwnership>,
     incoming: Option<(IncomingBody, Result<PayloadAuth, S3Error>)>,
@@ -198,7 +200,14 @@ impl S3Request {
     ) -> Result<Authorization, S3Error> {
         let action = required_action(op).ok_or(ErrorCode::InternalError)?;
         let (ctx, state) = handler.iam.reauthenticate(&self.ctx, now()).await?;
-        let grant = authorization::authorize_op(handler, &ctx, &state, op, action).await?;
+        let grant = authorization::authorize_op(
+            handler,
+            &ctx,
+            &state,
+            (op, self.foreign.as_deref()),
+            action,
+        )
+        .await?;
         if let Some(name) = op.bucket().filter(|_| !matches!(op, Op::CreateBucket(_))) {
             let id = |state: &State| state.buckets.get(name.as_str()).map(|bucket| bucket.id());
             if id(&self.state) != id(&state) {
@@ -275,13 +284,10 @@ impl S3Handler {
         let ctx = Arc::new(ctx);
         info.ctx = Some(Arc::clone(&ctx));
         let state = authenticated.state;
-        let grant = authorization::authorize_op(self, &ctx, &state, op, action).await?;
-        restrictions::check(
-            &state,
-            &request,
-            authenticated.verified.as_ref(),
-            &self.owner,
-        )?;
+        let write = (op, request.foreign.as_ref());
+        let grant = authorization::authorize_op(self, &ctx, &state, write, action).await?;
+        let signature = authenticated.verified.as_ref();
+        restrictions::check(&state, &request, signature, &self.owner)?;
         if !client.secure && !request.keys.is_empty() {
             return Err(S3Error::invalid_request(
                 "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection.",
@@ -300,6 +306,7 @@ impl S3Handler {
             keys: request.keys,
             encryption: request.encryption,
             extension: request.extension.map(Box::new),
+            foreign: request.foreign.map(Box::new),
             ownership: request.explicit.ownership,
             incoming: incoming.zip(Some(payload_auth)),
             body_state: body_state.clone(),

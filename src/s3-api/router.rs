@@ -24,7 +24,7 @@ use crate::archive::{snowball, zip};
 use crate::bucket::settings;
 use crate::clock::now;
 use crate::handler::S3Handler;
-use crate::object::{self, attributes, force_delete, form, lock, tagging};
+use crate::object::{self, attributes, force_delete, foreign, form, lock, tagging};
 use crate::request::body::BodyState;
 use crate::request::early_document::EarlyDocument;
 use crate::request::{S3Request, authorization, request_url};
@@ -81,7 +81,7 @@ impl S3Handler {
         if zip::may_depend_on_header(&head) {
             builder = builder.with_header(VARY, zip::EXTRACT_HEADER);
         }
-        builder = builder
+        builder = foreign::with_readiness(builder, &head.headers)
             .with_header(REQUEST_ID, &request_id)
             .with_header(HOST_ID, &self.owner.id)
             .with_header(X_CONTENT_TYPE_OPTIONS, "nosniff")
@@ -127,7 +127,7 @@ impl S3Handler {
             .record_identity(&authenticated.identity);
         let request = request?;
         info.operation = Some(request.op.name());
-        info.extension = request.extension.as_ref().map(Extension::name);
+        info.extension = request.extension_name();
         if let (Some(tracker), Some(bucket)) = (&body_state.tracker, request.op.bucket())
             && authenticated.state.buckets.contains_key(bucket.as_str())
         {

@@ -343,6 +343,19 @@ pub(crate) fn encrypt_etag(handler: &S3Handler, (bucket, key): ObjectRef<'_>, et
     handler.etag_cipher.encrypt(scope, etag)
 }
 
+/// Returns an ETag in the form in which the drives store it.
+pub(crate) fn stored_etag(
+    handler: &S3Handler,
+    object: ObjectRef<'_>,
+    sse_mode: Option<&SseMode>,
+    etag: Etag,
+) -> Etag {
+    match sse_mode.is_some_and(SseMode::encrypts_etag) {
+        true => encrypt_etag(handler, object, etag),
+        false => etag,
+    }
+}
+
 /// Decrypts checksums in place. Does nothing without a data key.
 pub(crate) fn decrypt_checksums<'s>(
     sse_mode: Option<&SseMode>,

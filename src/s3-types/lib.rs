@@ -79,7 +79,9 @@ pub use op::{
     ListObjectsV2, ListParts, ListScope, NotImplemented, ObjectTarget, Op, PutObject, ReadObject,
     ResponseOverrides, UploadPart, UploadPartCopy,
 };
-pub use parse::{ExplicitFields, Extension, Feature, Request, SnowballOptions, parse};
+pub use parse::{
+    ExplicitFields, Extension, Feature, ForeignRequest, Request, SnowballOptions, parse,
+};
 pub use percent::decode_path;
 pub use presigned::signed_query_headers;
 pub use query::Query;
@@ -87,7 +89,10 @@ pub use range::IfRange;
 pub use sse_c::{CustomerKey, CustomerKeys};
 pub use tags::{TagSet, TagTarget};
 pub use target::Domains;
-pub use time::{http_date, iso8601, parse_http_date, parse_iso8601, parse_request_date};
+pub use time::{
+    http_date, iso8601, iso8601_nanos, parse_http_date, parse_iso8601, parse_iso8601_nanos,
+    parse_request_date,
+};
 pub use token::continuation_token;
 pub use unset_config::UnsetConfiguration;
 pub use xml::{

@@ -10,9 +10,9 @@ use crate::header_value::{header_text, non_empty_header};
 use crate::time::{iso8601, parse_iso8601};
 use crate::xml::{Document, Element};
 
-const MODE: &str = "x-amz-object-lock-mode";
+pub(crate) const MODE: &str = "x-amz-object-lock-mode";
 const RETAIN_UNTIL: &str = "x-amz-object-lock-retain-until-date";
-const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
+pub(crate) const LEGAL_HOLD: &str = "x-amz-object-lock-legal-hold";
 /// The headers that lock a new version.
 pub(crate) const LOCK_HEADERS: [&str; 3] = [MODE, RETAIN_UNTIL, LEGAL_HOLD];
 pub(crate) const BUCKET_LOCK_ENABLED: &str = "x-amz-bucket-object-lock-enabled";
@@ -64,7 +64,7 @@ pub(crate) fn flag_header(headers: &HeaderMap, name: &str) -> Result<bool, S3Err
 }
 
 /// Parses a header in any case. An empty value is invalid, because the client intended a lock.
-fn parse_header<T>(
+pub(crate) fn parse_header<T>(
     headers: &HeaderMap,
     name: &str,
     expected: &str,

@@ -3,6 +3,7 @@
 mod bucket;
 mod extension;
 mod feature;
+mod foreign;
 mod object;
 
 use std::borrow::Cow;
@@ -28,6 +29,7 @@ use crate::xml::Owner;
 
 pub use crate::parse::extension::{Extension, SnowballOptions};
 pub use crate::parse::feature::Feature;
+pub use crate::parse::foreign::ForeignRequest;
 
 /// Query parameters that signers add and that never stand for a header.
 const SIGNER_PARAMETERS: [&str; 8] = [
@@ -63,6 +65,8 @@ pub struct Request {
     pub bypass_governance: bool,
     /// The MinIO extension that replaces the usual effect of `op`.
     pub extension: Option<Extension>,
+    /// Set if the write copies a change from another deployment.
+    pub foreign: Option<ForeignRequest>,
     /// An unsupported feature that the request needs. Such a request fails with `NotImplemented`
     /// rather than being partly executed.
     pub unsupported: Option<Feature>,
@@ -86,6 +90,12 @@ pub struct ExplicitFields {
 }
 
 impl Request {
+    /// Returns the name, for metrics, of the MinIO extension that the request uses.
+    pub fn extension_name(&self) -> Option<&'static str> {
+        let foreign = self.foreign.as_ref().map(ForeignRequest::name);
+        self.extension.as_ref().map(Extension::name).or(foreign)
+    }
+
     /// Checks that the server can do exactly what the request specifies.
     ///
     /// # Errors
@@ -127,6 +137,7 @@ pub fn parse(
 ) -> Result<Request, S3Error> {
     let query = Query::parse(query)?;
     let headers = without_empty_options(merge_query_headers(headers, &query));
+    let headers = foreign::without_empty_lock(headers);
     // Its path would otherwise be rejected as an invalid bucket name.
     if method == Method::POST && path == "/WriteGetObjectResponse" {
         return Err(S3Error::not_implemented("WriteGetObjectResponse"));
@@ -155,12 +166,14 @@ pub fn parse(
     }
     // Only validated: SSE-KMS always uses a bucket key.
     extension::flag(&headers, "x-amz-server-side-encryption-bucket-key-enabled")?;
+    let foreign = ForeignRequest::parse(&head, &op)?.filter(|_| extension.is_none());
     Ok(Request {
         body: BodyHeaders::from_headers(&headers, checksum_target)?,
         encryption: Encryption::from_headers(&headers, &op, &keys)?,
         keys,
         bypass_governance: flag_header(&headers, BYPASS_GOVERNANCE)?,
-        unsupported: Feature::detect(&head, &op, extension.as_ref())?,
+        unsupported: Feature::detect(&head, &op, extension.as_ref(), foreign.is_some())?,
+        foreign,
         extension,
         explicit: ExplicitFields {
             canned_acl: non_empty_header(&headers, "x-amz-acl")?,

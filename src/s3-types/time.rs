@@ -4,7 +4,7 @@
 
 use jiff::fmt::rfc2822::DateTimeParser;
 use jiff::fmt::temporal::DateTimePrinter;
-use types::Timestamp;
+use types::{NanoTimestamp, Timestamp};
 
 const MONTHS: [&str; 12] = [
     "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
@@ -24,6 +24,16 @@ pub(crate) fn push_iso8601(out: &mut String, at: Timestamp) {
         .print_datetime(&at.to_utc(), &mut *out)
         .expect("writing to a String cannot fail");
     out.push('Z');
+}
+
+/// Formats a time with nine fractional digits: `2009-10-12T17:50:30.000000001Z`.
+pub fn iso8601_nanos(at: NanoTimestamp) -> String {
+    let millis = iso8601(at.to_timestamp());
+    format!(
+        "{}{:06}Z",
+        millis.trim_end_matches('Z'),
+        at.submilli_nanos()
+    )
 }
 
 /// Formats an HTTP date, such as `Mon, 12 Oct 2009 17:50:30 GMT` (RFC 9110, section 5.6.7),
@@ -69,16 +79,26 @@ pub fn parse_request_date(text: &str) -> Option<Timestamp> {
 /// Parses `2009-10-12T17:50:30Z`, or the same with a UTC offset. An optional fraction of up to nine
 /// digits is truncated to milliseconds.
 pub fn parse_iso8601(text: &str) -> Option<Timestamp> {
+    split_iso8601(text).map(|(time, _)| time)
+}
+
+/// Like [`parse_iso8601`], but keeps the whole fraction.
+pub fn parse_iso8601_nanos(text: &str) -> Option<NanoTimestamp> {
+    split_iso8601(text).and_then(|(time, nanos)| NanoTimestamp::from_parts(time, nanos))
+}
+
+/// Returns a time, and the nanoseconds within its millisecond.
+fn split_iso8601(text: &str) -> Option<(Timestamp, u32)> {
     let (text, offset_ms) = split_offset(text)?;
     let (date, clock) = text.split_once('T')?;
     let (clock, fraction) = clock.split_once('.').unwrap_or((clock, "0"));
     if fraction.is_empty() || fraction.len() > 9 || !fraction.bytes().all(|b| b.is_ascii_digit()) {
         return None;
     }
-    let milli: String = fraction.chars().chain("00".chars()).take(3).collect();
+    let nanos: u32 = format!("{fraction:0<9}").parse().ok()?;
     let millis = to_timestamp(three_numbers(date, '-')?, clock)?.as_millis();
-    let millis = millis.checked_add_signed(i64::from(number(&milli)?) - offset_ms);
-    millis.map(Timestamp::from_millis)
+    let millis = millis.checked_add_signed(i64::from(nanos / 1_000_000) - offset_ms)?;
+    Some((Timestamp::from_millis(millis), nanos % 1_000_000))
 }
 
 /// Combines a date with `HH:MM:SS`. A leap second counts as the second before it.
@@ -126,6 +146,14 @@ mod tests {
 
     fn secs(secs: u64) -> Timestamp {
         Timestamp::from_millis(secs * 1000)
+    }
+
+    #[test]
+    fn nanoseconds_round_trip_until_their_range_ends() {
+        let time = parse_iso8601_nanos("1970-01-01T01:00:01.00200003+01:00").unwrap();
+        assert_eq!(time.as_nanos(), 1_002_000_030);
+        assert_eq!(iso8601_nanos(time), "1970-01-01T00:00:01.002000030Z");
+        assert_eq!(parse_iso8601_nanos("2555-01-01T00:00:00Z"), None);
     }
 
     #[test]

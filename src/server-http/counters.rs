@@ -98,7 +98,10 @@ impl Metrics {
             extensions: labeled_counter(
                 "sarsen_s3_extension_requests_total",
                 "S3 requests that use one of MinIO's extensions.",
-                ("extension", &["force-delete", "snowball", "zip"]),
+                (
+                    "extension",
+                    &["force-delete", "import", "replica", "snowball", "zip"],
+                ),
             )?,
             preflights: labeled_counter(
                 "sarsen_cors_preflights_total",

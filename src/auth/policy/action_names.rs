@@ -14,12 +14,9 @@ const EXTRA_BUCKET_ACTIONS: [&str; 7] = [
     "s3:PutBucketWebsite",
     "s3:PutReplicationConfiguration",
 ];
-const EXTRA_OBJECT_ACTIONS: [&str; 7] = [
+const EXTRA_OBJECT_ACTIONS: [&str; 4] = [
     "s3:GetObjectVersionForReplication",
     "s3:PutObjectFanOut",
-    "s3:ReplicateDelete",
-    "s3:ReplicateObject",
-    "s3:ReplicateTags",
     "s3:ResetBucketReplicationState",
     "s3:RestoreObject",
 ];

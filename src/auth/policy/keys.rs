@@ -127,7 +127,11 @@ pub(super) fn applies_to(key: &str, action: Action) -> bool {
         _ if key.starts_with(OBJECT_TAG) => action.is_on_object(),
         _ if key.starts_with(REQUEST_TAG) || key == REQUEST_TAGS => matches!(
             action,
-            Action::PutObject | Action::PutObjectTagging | Action::PutObjectVersionTagging
+            Action::PutObject
+                | Action::PutObjectTagging
+                | Action::PutObjectVersionTagging
+                | Action::ReplicateObject
+                | Action::ReplicateTags
         ),
         _ => true,
     }

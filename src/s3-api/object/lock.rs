@@ -19,12 +19,13 @@ use crate::response::S3Response;
 pub(crate) fn check_new_lock(
     bucket: &Bucket,
     lock: ObjectLock,
-    now: Timestamp,
+    req: &S3Request,
 ) -> Result<(), S3Error> {
     if !lock.is_empty() {
         check_enabled(bucket)?;
     }
-    check_in_future(lock.retention, now)
+    // A foreign version keeps a retention that has expired.
+    check_in_future(lock.retention.filter(|_| req.foreign.is_none()), req.now)
 }
 
 fn check_enabled(bucket: &Bucket) -> Result<(), S3Error> {

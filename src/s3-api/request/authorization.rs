@@ -4,7 +4,7 @@ use auth::{Action, ConditionValues, Identity, Permit, PolicySet, Resource};
 use cluster_state::State;
 use crypto::EnvelopeKind;
 use iam::RequestContext;
-use s3_types::{CopyObject, Directive, ErrorCode, Op, S3Error, TagSet, key_arn};
+use s3_types::{CopyObject, Directive, ErrorCode, ForeignRequest, Op, S3Error, TagSet, key_arn};
 use store::StoredVersion;
 use types::{BucketId, BucketName, ObjectKey, ObjectLock, Timestamp, VersionId};
 
@@ -59,8 +59,8 @@ pub(crate) async fn authorize_op(
     handler: &S3Handler,
     ctx: &RequestContext,
     state: &State,
-    op: &Op,
-    action: Action,
+    (op, foreign): (&Op, Option<&ForeignRequest>),
+    mut action: Action,
 ) -> Result<Option<Grant>, S3Error> {
     let resource = match (op.bucket(), op.key()) {
         (Some(bucket), _) if matches!(op, Op::DeleteObjects(_)) => {
@@ -78,12 +78,18 @@ pub(crate) async fn authorize_op(
             if new_tags(op).is_some_and(|tags| !tags.is_empty()) {
                 check_tagging_allowed(ctx, state, bucket, key)?;
             }
-            let lock = requested_lock(op);
-            if lock.retention.is_some() {
-                authorize_version(handler, ctx, state, Action::PutObjectRetention, version).await?;
+            let target = (bucket, key, foreign.map_or(op.version(), |it| it.version));
+            for action in additional_actions(op, foreign) {
+                authorize_version(handler, ctx, state, action, target).await?;
             }
-            if lock.legal_hold.is_some() {
-                authorize_version(handler, ctx, state, Action::PutObjectLegalHold, version).await?;
+            if foreign.is_some() && action == Action::DeleteObjectVersion {
+                // MinIO's replication policies grant only `s3:DeleteObject`.
+                ctx.check_not_denied(
+                    state,
+                    action,
+                    &Resource::Object(bucket.clone(), key.clone()),
+                )?;
+                action = Action::DeleteObject;
             }
             let mut grant = authorize_version(handler, ctx, state, action, version).await;
             if grant.is_err()
@@ -127,6 +133,35 @@ pub(crate) async fn authorize_op(
         permit,
         tag_policies,
     }))
+}
+
+/// Returns the actions that an operation on an object requires besides its own.
+fn additional_actions(
+    op: &Op,
+    foreign: Option<&ForeignRequest>,
+) -> impl Iterator<Item = Action> + use<> {
+    let (lock, changed) = (
+        requested_lock(op),
+        foreign.map(|it| it.changed).unwrap_or_default(),
+    );
+    let is_delete = matches!(op, Op::DeleteObject(_));
+    let sets_tags = changed.tags.is_some() || new_tags(op).is_some_and(|tags| !tags.is_empty());
+    let required = [
+        (
+            Action::PutObjectRetention,
+            lock.retention.is_some() || changed.retention.is_some(),
+        ),
+        (
+            Action::PutObjectLegalHold,
+            lock.legal_hold.is_some() || changed.legal_hold.is_some(),
+        ),
+        (Action::ReplicateObject, foreign.is_some() && !is_delete),
+        (Action::ReplicateDelete, foreign.is_some() && is_delete),
+        (Action::ReplicateTags, foreign.is_some() && sets_tags),
+    ];
+    required
+        .into_iter()
+        .filter_map(|(action, is_required)| is_required.then_some(action))
 }
 
 /// Returns whether a bucket exists and `s3:CreateBucket` is allowed on `bucket/*`.

@@ -1,10 +1,11 @@
 //! Rejects authorized requests that a bucket's settings or the cluster's format level forbid.
 
 use auth::VerifiedSignature;
-use cluster_state::{CommandError, FormatLevel, State};
+use cluster_state::{CommandError, FormatLevel, State, Versioning};
 use s3_types::{
     BodyChecksum, ErrorCode, Extension, Feature, ObjectOwnership, Op, Owner, Request, S3Error,
 };
+use types::VersionId;
 
 use crate::metadata::to_stored_kind;
 
@@ -19,7 +20,34 @@ pub(super) fn check(
     check_acl(state, request)?;
     request.check_requirements(owner)?;
     check_extension_signed(request, signature)?;
-    check_format_level(state, request)
+    check_format_level(state, request)?;
+    check_foreign(state, request)
+}
+
+/// Rejects a foreign version that the bucket cannot hold, and ends a permission check.
+fn check_foreign(state: &State, request: &Request) -> Result<(), S3Error> {
+    let Some((foreign, name)) = request.foreign.zip(request.op.bucket()) else {
+        return Ok(());
+    };
+    let bucket = state
+        .buckets
+        .get(name.as_str())
+        .ok_or(ErrorCode::NoSuchBucket)?;
+    let needs_versioning = match request.op {
+        Op::DeleteObject(_) => foreign.is_delete_marker,
+        _ => foreign
+            .version
+            .is_some_and(|version| version != VersionId::Null),
+    };
+    if needs_versioning && bucket.versioning == Versioning::Off {
+        return Err(S3Error::invalid_request(
+            "The bucket cannot hold versions from another deployment. Enable versioning first.",
+        ));
+    }
+    match foreign.is_check {
+        true => Err(ErrorCode::ReplicationPermissionCheck.into()),
+        false => Ok(()),
+    }
 }
 
 /// Applies the bucket's object ownership and `BlockPublicAcls` to a request that sets an ACL.
@@ -73,6 +101,7 @@ fn check_format_level(state: &State, request: &Request) -> Result<(), S3Error> {
         _ => None,
     };
     let needed = match (&request.op, algorithm) {
+        _ if request.foreign.is_some() => FormatLevel::DATA_SERVICES,
         (Op::CreateBucket(_), _) if request.explicit.ownership.is_some() => {
             FormatLevel::OBJECT_LOCK
         }
@@ -103,7 +132,9 @@ fn check_extension_signed(
         Some((_, signature)) => signature
             .is_version_2()
             .then_some("Signature Version 2 with x-minio-force-delete or x-minio-extract"),
-        None => None,
+        None => signature
+            .filter(|it| request.foreign.is_some() && (it.is_presigned() || it.is_version_2()))
+            .map(|_| "Replication through a presigned URL or with Signature Version 2"),
     };
     unsupported.map_or(Ok(()), |feature| Err(S3Error::not_implemented(feature)))
 }

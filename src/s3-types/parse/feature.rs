@@ -10,6 +10,7 @@ use crate::header_value::{length_header, non_empty_header};
 use crate::object_lock::{BUCKET_LOCK_ENABLED, LOCK_HEADERS};
 use crate::op::Op;
 use crate::parse::extension::{Extension, FORCE_DELETE_HEADER, ZIP_HEADER, misplaced_header};
+use crate::parse::foreign::{FOREIGN_HEADERS, VERSION_MTIME};
 use crate::parse::{RequestHead, SIGNER_PARAMETERS, is_presigned};
 
 /// An unsupported feature that a request needs.
@@ -27,9 +28,6 @@ pub enum Feature {
     Checksum,
     /// A write to an unknown subresource, which S3 may have added later.
     SubResource,
-    /// A write from MinIO's replication, which sets the version ID or modification time. Versions
-    /// arrive in any order, so treating it as a normal write would make old versions current.
-    Replication,
     /// A header, by name, that this operation cannot honour.
     Header(String),
     /// A query parameter, by name, that this operation cannot honour.
@@ -51,7 +49,6 @@ impl Feature {
             Self::DeleteCondition => "A condition on time or size of a deletion",
             Self::Checksum => "The requested checksum algorithm",
             Self::SubResource => "The requested sub-resource",
-            Self::Replication => "Replication into this server",
         })
     }
 
@@ -59,12 +56,10 @@ impl Feature {
         head: &RequestHead<'_>,
         op: &Op,
         extension: Option<&Extension>,
+        is_foreign: bool,
     ) -> Result<Option<Self>, S3Error> {
         if has_unknown_subresource(head, op) {
             return Ok(Some(Self::SubResource));
-        }
-        if is_replicated_write(head, op) {
-            return Ok(Some(Self::Replication));
         }
         let headers = head.headers;
         if let Some(feature) = headers
@@ -78,12 +73,19 @@ impl Feature {
         }
         for (name, value) in headers {
             let value = String::from_utf8_lossy(value.as_bytes());
-            if !value.is_empty() && is_unsupported_header(head, op, name.as_str(), &value) {
+            let is_unsupported = match name.as_str() {
+                name if is_foreign && FOREIGN_HEADERS.contains(&name) => false,
+                "if-match" | "if-none-match" if is_foreign => true,
+                name if is_foreign && name.contains("-encryption-customer-") => true,
+                name => !value.is_empty() && is_unsupported_header(head, op, name, &value),
+            };
+            if is_unsupported {
                 return Ok(Some(Self::Header(name.to_string())));
             }
         }
         for (name, value) in head.query.pairs() {
-            if !value.is_empty() && is_unsupported_parameter(head, op, name) {
+            let is_foreign_id = is_foreign && name == "versionId";
+            if !value.is_empty() && !is_foreign_id && is_unsupported_parameter(head, op, name) {
                 return Ok(Some(Self::Parameter(name.to_owned())));
             }
         }
@@ -132,6 +134,9 @@ fn is_unsupported_header(head: &RequestHead<'_>, op: &Op, name: &str, value: &st
         // Tools that rewrite metadata send the other values back as they received them.
         "x-amz-replication-status" => value.eq_ignore_ascii_case("REPLICA"),
         "x-minio-force-create" => !value.eq_ignore_ascii_case("false"),
+        // Only asks MinIO not to pass the request on to its own replication targets.
+        "x-minio-source-proxy-request" => false,
+        VERSION_MTIME => true,
         FORCE_DELETE_HEADER | ZIP_HEADER => false,
         _ if name.starts_with("x-amz-copy-source-if-") => is_upload,
         _ => name.starts_with("x-minio-") || name.starts_with("x-amz-rename-source"),
@@ -200,20 +205,6 @@ fn is_misplaced_header(head: &RequestHead<'_>, name: &str) -> bool {
         _ => name.starts_with("x-minio-") || matches!(name, "if-match" | "if-none-match"),
     };
     is_dropped && !head.headers.contains_key(name)
-}
-
-/// Returns whether a write carries the identity of a version from another server.
-fn is_replicated_write(head: &RequestHead<'_>, op: &Op) -> bool {
-    let creates_version = matches!(
-        op,
-        Op::PutObject(_) | Op::CopyObject(_) | Op::CreateMultipartUpload(_)
-    );
-    let has_source_header = || {
-        let mut names = head.headers.keys();
-        names.any(|name| name.as_str().starts_with("x-minio-source-"))
-    };
-    (creates_version && head.query.non_empty("versionId").is_some())
-        || (!head.method.is_safe() && has_source_header())
 }
 
 /// Returns whether the query has a valueless parameter, as subresources are, in a request that

@@ -1,0 +1,196 @@
+//! Writes that copy a change from another deployment: inbound replication and migration (decision
+//! 0066).
+
+use auth::{Action, Resource};
+use http::header::HeaderName;
+use http::{HeaderMap, StatusCode};
+use s3_types::{
+    CopyObject, DeleteObject, ErrorCode, ForeignRequest, NewObject, PutObject, S3Error,
+};
+use store::{
+    ForeignMetadata, ForeignRemoval, ForeignVersion, ObjectMetadata, Preconditions, Upload,
+};
+use types::{BucketName, NanoTimestamp, ObjectKey};
+
+use crate::error::map_store_error;
+use crate::handler::S3Handler;
+use crate::object::lock::check_new_lock;
+use crate::object::{delete_one, delete_response, with_version, write};
+use crate::request::S3Request;
+use crate::request::body::RequestBody;
+use crate::response::S3Response;
+use crate::sse::{self, ObjectRef, SseMode};
+
+pub(crate) const REPLICATION_STATUS: HeaderName =
+    HeaderName::from_static("x-amz-replication-status");
+
+/// Answers MinIO's question whether it may send a delete marker. It may at any time, because the
+/// order of arrival does not matter.
+pub(crate) fn with_readiness(response: S3Response, request: &HeaderMap) -> S3Response {
+    match request.contains_key("x-minio-check-replication-ready") {
+        true => response.with_header_str("x-minio-replication-ready", "true"),
+        false => response,
+    }
+}
+
+/// Returns the precondition that creates the version which a request describes.
+pub(crate) fn new_version(
+    handler: &S3Handler,
+    (object, sse_mode): (ObjectRef<'_>, Option<&SseMode>),
+    foreign: &ForeignRequest,
+) -> Result<Preconditions, S3Error> {
+    Ok(Preconditions::Foreign(ForeignVersion {
+        id: foreign.require_version()?,
+        origin: foreign.origin,
+        modified: foreign.require_modified()?,
+        etag: foreign
+            .etag
+            .map(|etag| sse::stored_etag(handler, object, sse_mode, etag)),
+    }))
+}
+
+/// Returns the precondition that completes the upload of a foreign version, or `None` for an
+/// ordinary upload. Fails unless the upload and the request are of the same kind.
+pub(crate) fn completed_version(
+    handler: &S3Handler,
+    object: (ObjectRef<'_>, Option<&SseMode>),
+    req: &S3Request,
+    upload: &Upload,
+) -> Result<Option<Preconditions>, S3Error> {
+    match (req.foreign.as_deref(), upload.metadata.foreign_upload) {
+        (None, None) => Ok(None),
+        (Some(foreign), Some((id, origin))) => {
+            let foreign = ForeignRequest {
+                version: Some(id),
+                origin,
+                ..*foreign
+            };
+            new_version(handler, object, &foreign).map(Some)
+        }
+        _ => Err(S3Error::invalid_request(
+            "The requests that create and complete a multipart upload must both be replication \
+             requests, or neither.",
+        )),
+    }
+}
+
+/// Handles `PutObject`. A repeated one fails with 412, but may bring newer tags or a newer lock.
+pub(crate) async fn put(
+    handler: &S3Handler,
+    op: PutObject,
+    (req, foreign): (&S3Request, &ForeignRequest),
+    body: RequestBody,
+) -> Result<S3Response, S3Error> {
+    let error = match write(handler, op.clone(), req, body).await {
+        Ok((response, _)) => return Ok(response),
+        Err(error) => error,
+    };
+    if error.code == ErrorCode::PreconditionFailed && !foreign.changed.is_empty() {
+        match merge(handler, (req, foreign), (&op.bucket, &op.key), &op.new).await {
+            // A conflict means that a newer null version exists.
+            Err(failed) if failed.code != ErrorCode::VersionConflict => return Err(failed),
+            _ => {}
+        }
+    }
+    Err(error)
+}
+
+/// Handles `CopyObject`, which updates the tags and the lock of a version in place.
+pub(crate) async fn update_metadata(
+    handler: &S3Handler,
+    op: &CopyObject,
+    (req, foreign): (&S3Request, &ForeignRequest),
+) -> Result<S3Response, S3Error> {
+    let (version, source) = (foreign.require_version()?, &op.source);
+    if (&source.bucket, &source.key, source.version) != (&op.bucket, &op.key, Some(version)) {
+        return Err(S3Error::not_implemented(
+            "A replicated copy of another version",
+        ));
+    }
+    merge(handler, (req, foreign), (&op.bucket, &op.key), &op.new).await?;
+    let bucket = req.bucket(&op.bucket)?.id();
+    let found = handler.store.find(bucket, &op.key, Some(version)).await;
+    let header = found.map_err(|error| map_store_error(&error))?.header;
+    let etag = sse::decrypt_etag(handler, (bucket, op.key.as_str()), header.etag);
+    let document = s3_types::copy_object_result(etag, header.modified, None);
+    Ok(with_version(
+        S3Response::xml(StatusCode::OK, document),
+        true,
+        version,
+    ))
+}
+
+/// Merges the tags and the lock of `new` into the version that the request names.
+async fn merge(
+    handler: &S3Handler,
+    (req, foreign): (&S3Request, &ForeignRequest),
+    (name, key): (&BucketName, &ObjectKey),
+    new: &NewObject,
+) -> Result<(), S3Error> {
+    let bucket = req.bucket(name)?;
+    check_new_lock(&bucket, new.lock, req)?;
+    let _guard = handler.store.start_bucket_write(bucket.id());
+    handler.check_bucket_writable(name, bucket.id())?;
+    // The source has authorized the bypass, and MinIO's replication policies do not grant it.
+    let (bypass, object) = (
+        Action::BypassGovernanceRetention,
+        Resource::Object(name.clone(), key.clone()),
+    );
+    let metadata = ForeignMetadata {
+        origin: foreign.origin,
+        modified: foreign.require_modified()?.to_timestamp(),
+        values: ObjectMetadata {
+            tags: new.tags.pairs().to_vec(),
+            lock: new.lock,
+            changed: foreign.changed,
+            ..ObjectMetadata::default()
+        },
+        bypass_governance: req
+            .ctx
+            .check_not_denied(&req.state, bypass, &object)
+            .is_ok(),
+    };
+    let version = foreign.require_version()?;
+    let merged = handler
+        .store
+        .merge_metadata(bucket.id(), key, version, metadata);
+    merged
+        .await
+        .map(drop)
+        .map_err(|error| map_store_error(&error))
+}
+
+/// Handles `DeleteObject`, which creates a delete marker or removes a version. Repeating either
+/// succeeds.
+pub(crate) async fn delete(
+    handler: &S3Handler,
+    op: &DeleteObject,
+    (req, foreign): (&S3Request, &ForeignRequest),
+) -> Result<S3Response, S3Error> {
+    let version = Some(foreign.require_version()?);
+    let conditions = match foreign.is_delete_marker {
+        true => {
+            let object = (req.bucket(&op.bucket)?.id(), &op.key);
+            new_version(
+                handler,
+                (object, None),
+                &ForeignRequest {
+                    etag: None,
+                    ..*foreign
+                },
+            )?
+        }
+        false => Preconditions::ForeignRemoval(ForeignRemoval {
+            origin: foreign.origin,
+            modified: foreign.modified.map(NanoTimestamp::to_timestamp),
+        }),
+    };
+    let deleted = match delete_one(handler, req, &op.bucket, &op.key, version, conditions).await {
+        Err(error) if error.code == ErrorCode::PreconditionFailed => store::DeleteOutput {
+            version,
+            marker: true,
+        },
+        deleted => deleted?,
+    };
+    Ok(delete_response(deleted))
+}
