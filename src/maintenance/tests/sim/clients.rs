@@ -294,18 +294,28 @@ impl Client {
 
     /// Deletes a key or a version. Returns whether the deletion was acknowledged.
     pub(crate) async fn remove(&self, key: usize, version: Option<VersionId>) -> bool {
+        let result = self.delete_if(key, version, Preconditions::Unconditional);
+        matches!(self.call(result).await, Some(Ok(())))
+    }
+
+    pub(crate) async fn delete_if(
+        &self,
+        key: usize,
+        version: Option<VersionId>,
+        preconditions: Preconditions,
+    ) -> Result<(), Error> {
         let delete = DeleteParams {
             versioning: self.world.plan.versioning,
             version,
-            preconditions: Preconditions::Unconditional,
+            preconditions,
             now: now(),
             bypass_governance: false,
         };
         let name = self::key(key);
-        let result = self
-            .call(self.store.delete(self.bucket, &name, &delete))
-            .await;
-        matches!(result, Some(Ok(_)))
+        self.store
+            .delete(self.bucket, &name, &delete)
+            .await
+            .map(drop)
     }
 
     async fn delete(&self, key: usize) {

@@ -12,6 +12,7 @@ mod clients;
 mod drives;
 mod encryption;
 mod entropy;
+mod foreign;
 mod handles;
 #[path = "../../../store/tests/objects/linear.rs"]
 mod linear;
@@ -41,7 +42,8 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 use crate::mutants::{
-    CAUGHT, CAUGHT_BY_NODE_LOSS, CAUGHT_BY_OBJECT_LOCK, CAUGHT_ELSEWHERE, Mutant, RARELY_CAUGHT,
+    CAUGHT, CAUGHT_BY_FOREIGN_VERSIONS, CAUGHT_BY_NODE_LOSS, CAUGHT_BY_OBJECT_LOCK,
+    CAUGHT_ELSEWHERE, Mutant, RARELY_CAUGHT,
 };
 use crate::node_loss::{SHAPES, Shape};
 use crate::world::{SimulationPlan, run};
@@ -52,6 +54,8 @@ const DEFAULT_RUNS: u64 = 500;
 const NODE_LOSS_SEEDS: u64 = 10;
 /// The number of simulations with object lock in `locked_versions_survive`.
 const OBJECT_LOCK_SEEDS: u64 = 16;
+/// The number of simulations in `foreign_versions_keep_their_order`.
+const FOREIGN_SEEDS: u64 = 12;
 /// The search stops after this many failures.
 const FAILURES_MAX: usize = 20;
 /// More runs than any mutant needs to be caught.
@@ -157,6 +161,7 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
         mutant,
         loses_writes: plan.loses_writes || env_u64("SARSEN_SIM_LOST_WRITES").is_some(),
         object_lock: env_u64("SARSEN_SIM_LOCK").is_some(),
+        foreign_versions: env_u64("SARSEN_SIM_FOREIGN").is_some(),
         ..plan
     }
 }
@@ -176,12 +181,21 @@ fn object_lock_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     }
 }
 
+fn foreign_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    SimulationPlan {
+        mutant,
+        foreign_versions: true,
+        ..SimulationPlan::new(seed)
+    }
+}
+
 fn all_mutants() -> impl Iterator<Item = Mutant> {
     let caught = CAUGHT
         .iter()
         .chain(RARELY_CAUGHT)
         .chain(CAUGHT_BY_NODE_LOSS)
         .chain(CAUGHT_BY_OBJECT_LOCK)
+        .chain(CAUGHT_BY_FOREIGN_VERSIONS)
         .map(|(mutant, _)| *mutant);
     caught.chain(CAUGHT_ELSEWHERE.iter().map(|(mutant, _)| *mutant))
 }
@@ -206,6 +220,7 @@ fn run_in_subprocess(plan: &SimulationPlan) -> Result<String, String> {
         .envs(plan.loss.map(|_| ("SARSEN_SIM_LOSS", "1")))
         .envs(plan.absence.map(|_| ("SARSEN_SIM_CATCH_UP", "1")))
         .envs(plan.object_lock.then_some(("SARSEN_SIM_LOCK", "1")))
+        .envs(plan.foreign_versions.then_some(("SARSEN_SIM_FOREIGN", "1")))
         .output()
         .unwrap();
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -390,6 +405,23 @@ fn locked_versions_survive() {
     if let Some(Failure { plan, error }) = failures.first() {
         panic!("SARSEN_SIM_LOCK=1 SARSEN_SIM_SEED={}: {error}", plan.seed);
     }
+}
+
+#[test]
+fn foreign_versions_keep_their_order() {
+    let make_plan = |seed| foreign_plan(seed, None);
+    let (_, failures) = search(0..FOREIGN_SEEDS, Duration::MAX, make_plan, 1);
+    if let Some(Failure { plan, error }) = failures.first() {
+        panic!(
+            "SARSEN_SIM_FOREIGN=1 SARSEN_SIM_SEED={}: {error}",
+            plan.seed
+        );
+    }
+}
+
+#[test]
+fn foreign_versions_catch_their_mutants() {
+    assert_caught(CAUGHT_BY_FOREIGN_VERSIONS, foreign_plan);
 }
 
 #[test]

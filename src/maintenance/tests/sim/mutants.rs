@@ -72,6 +72,13 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
 /// Mutants that simulations with object lock catch, and a seed for each.
 pub(crate) const CAUGHT_BY_OBJECT_LOCK: &[(Mutant, u64)] = &[(Mutant::OwnClock, 1)];
 
+/// Mutants that simulations with foreign versions catch, and a seed for each.
+pub(crate) const CAUGHT_BY_FOREIGN_VERSIONS: &[(Mutant, u64)] = &[
+    (Mutant::Disabled(ProtocolRule::FlagLateVersions), 0),
+    (Mutant::Disabled(ProtocolRule::ReadPastLateVersions), 0),
+    (Mutant::Disabled(ProtocolRule::ImportOnce), 0),
+];
+
 /// Mutants that only one in hundreds or thousands of seeds catches, and where the search starts.
 /// Protocol changes invalidate such seeds, so `scripts/soak mutants` runs these searches.
 pub(crate) const RARELY_CAUGHT: &[(Mutant, u64)] = &[

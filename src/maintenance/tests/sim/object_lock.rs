@@ -21,7 +21,7 @@ use crate::mutants::Mutant;
 use crate::net::{Net, Process};
 use crate::rng::Rng;
 use crate::transport::node_id;
-use crate::world::{World, deployment};
+use crate::world::World;
 
 const BUCKET: &str = "locked";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -137,17 +137,12 @@ impl LockWorkload {
         let synced = maintenance::sync_leaseholders(cluster_state, &services.store);
         synced.await.unwrap();
         let bucket = cluster_state.view().buckets[BUCKET].id();
-        let in_slot = |slot| {
-            let slot_of = |number| placement::locate(deployment(), bucket, &key(number)).slot;
-            (0..usize::MAX).find(|number| slot_of(*number) == slot)
-        };
-        let slots = (0..world.plan.keys).map(|number| world.slot(number));
         Some(Arc::new(Self {
             world: Arc::clone(world),
             history: Arc::clone(history),
             bucket,
             default_retention,
-            keys: slots.filter_map(in_slot).collect(),
+            keys: world.contended_keys(bucket),
             versions: Mutex::default(),
         }))
     }

@@ -14,6 +14,7 @@ use types::{RecordHeader, RecordKind};
 
 use crate::clients::{Client, History, key, now};
 use crate::drives::{DRIVE_TIMEOUT, DriveBay, describe_header, describe_key};
+use crate::foreign;
 use crate::rng::Rng;
 use crate::world::World;
 
@@ -203,13 +204,19 @@ pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
         let Some(services) = world.services(0) else {
             continue;
         };
-        let aborted = services
-            .store
-            .multipart()
-            .abort_all(world.bucket(), now())
-            .await;
+        // An open upload keeps its key from moving to another pool.
+        let foreign = services
+            .cluster_state
+            .view()
+            .buckets
+            .get(foreign::BUCKET)
+            .map(|it| it.id());
+        let mut has_uploads = false;
+        for bucket in [world.bucket()].into_iter().chain(foreign) {
+            has_uploads |= services.store.multipart().abort_all(bucket, now()).await != Ok(0);
+        }
         let started = world.net.elapsed();
-        if aborted == Ok(0) && reports_healed(world) {
+        if !has_uploads && reports_healed(world) {
             let result = verify_drives(world).await;
             // Writes that clients abandoned may still have been in flight. A leaseholder notices a
             // missing copy only after the drive timeout, so earlier failures do not count.

@@ -20,6 +20,7 @@ use types::{BucketId, DeploymentId, DriveId, Geometry, Slot};
 use crate::catch_up::{self, Absence};
 use crate::clients::{History, key, run_client};
 use crate::drives::DriveBay;
+use crate::foreign::ForeignWorkload;
 use crate::mutants::Mutant;
 use crate::nemesis::{FaultSet, expire_staged_files, inject_faults, move_leases};
 use crate::net::Net;
@@ -74,6 +75,8 @@ pub(crate) struct SimulationPlan {
     pub(crate) enables_versioning: bool,
     /// Whether further clients lock versions in another bucket and try to remove them.
     pub(crate) object_lock: bool,
+    /// Whether further clients import foreign versions into another bucket, in any order.
+    pub(crate) foreign_versions: bool,
     /// How often nodes update their view of which processes are live.
     pub(crate) gossip_interval: Duration,
     /// The maximum delay before a cluster state change reaches the store.
@@ -167,6 +170,7 @@ impl SimulationPlan {
             loses_writes: matches!(seed % 29, 0 | 5 | 13 | 14),
             enables_versioning: matches!(seed % 31, 2 | 6),
             object_lock: false,
+            foreign_versions: false,
             buckets: rng.one_in(8),
             gossip_interval: rng.millis(50, 250),
             lag_max_ms: rng.pick(&[5, 200, 1_500]),
@@ -291,6 +295,17 @@ impl World {
 
     pub(crate) fn slot(&self, number: usize) -> Slot {
         placement::locate(deployment(), self.bucket(), &key(number)).slot
+    }
+
+    /// Returns keys of another bucket in the slots of the main workload, whose leases the fault
+    /// injection moves.
+    pub(crate) fn contended_keys(&self, bucket: BucketId) -> Vec<usize> {
+        let slot_of = |number| placement::locate(deployment(), bucket, &key(number)).slot;
+        let in_slot = |slot| (0..usize::MAX).find(|number| slot_of(*number) == slot);
+        (0..self.plan.keys)
+            .map(|number| self.slot(number))
+            .filter_map(in_slot)
+            .collect()
     }
 
     /// Creates an empty drive with a new ID.
@@ -434,17 +449,14 @@ fn start_nemesis(world: &Arc<World>) -> JoinSet<()> {
     nemesis
 }
 
-async fn run_phases(world: &Arc<World>) -> Result<(), String> {
-    let (plan, history) = (&world.plan, &Arc::new(History::new(world.plan.keys)));
+/// Starts the clients and operators of the main bucket.
+fn spawn_clients(
+    clients: &mut JoinSet<Result<(), String>>,
+    world: &Arc<World>,
+    history: &Arc<History>,
+) {
+    let plan = &world.plan;
     let rng = |stream: usize| Rng::new(plan.seed, u64::try_from(stream).unwrap());
-    world.bootstrap().await;
-    let locks = LockWorkload::prepare(world, history).await;
-    for number in 0..plan.keys {
-        tokio::spawn(oracles::monitor_copies(Arc::clone(world), number));
-    }
-    let tasks = oracles::alive_tasks();
-    world.fault_free.store(false, Ordering::Relaxed);
-    let mut clients = JoinSet::new();
     for client in 0..plan.clients {
         clients.spawn(run_client(
             Arc::clone(world),
@@ -467,9 +479,29 @@ async fn run_phases(world: &Arc<World>) -> Result<(), String> {
             rng(30),
         ));
     }
+}
+
+async fn run_phases(world: &Arc<World>) -> Result<(), String> {
+    let (plan, history) = (&world.plan, &Arc::new(History::new(world.plan.keys)));
+    let rng = |stream: usize| Rng::new(plan.seed, u64::try_from(stream).unwrap());
+    world.bootstrap().await;
+    let locks = LockWorkload::prepare(world, history).await;
+    let imports = ForeignWorkload::prepare(world, history).await;
+    for number in 0..plan.keys {
+        tokio::spawn(oracles::monitor_copies(Arc::clone(world), number));
+    }
+    let tasks = oracles::alive_tasks();
+    world.fault_free.store(false, Ordering::Relaxed);
+    let mut clients = JoinSet::new();
+    spawn_clients(&mut clients, world, history);
     if let Some(locks) = &locks {
         for client in 0..plan.clients {
             clients.spawn(Arc::clone(locks).run_client(rng(40 + client)));
+        }
+    }
+    if let Some(imports) = &imports {
+        for client in 0..plan.clients {
+            clients.spawn(Arc::clone(imports).run_client(rng(60 + client)));
         }
     }
     let mut nemesis = start_nemesis(world);
@@ -500,6 +532,9 @@ async fn run_phases(world: &Arc<World>) -> Result<(), String> {
     let tasks = oracles::alive_tasks();
     if let Some(locks) = &locks {
         locks.check_all().await?;
+    }
+    if let Some(imports) = &imports {
+        imports.check_all().await?;
     }
     oracles::final_reads(world, history).await?;
     history.check_linearizable()?;

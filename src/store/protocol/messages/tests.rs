@@ -44,6 +44,14 @@ fn arb_preconditions() -> impl Strategy<Value = Preconditions> {
     let tags = prop_oneof![Just(EtagPattern::Any), tags];
     prop_oneof![
         Just(Preconditions::Unconditional),
+        (arb_seq(), any::<u64>()).prop_map(|(id, nanos)| Preconditions::Foreign(
+            crate::ForeignVersion {
+                id: VersionId::Versioned(id),
+                origin: types::ForeignOrigin::Import,
+                modified: types::NanoTimestamp::from_nanos(nanos),
+                etag: Some(Etag::Md5([3; 16]))
+            }
+        )),
         tags.clone().prop_map(Preconditions::IfMatch),
         tags.prop_map(Preconditions::IfNoneMatch),
     ]
