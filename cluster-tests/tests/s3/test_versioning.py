@@ -420,7 +420,7 @@ def test_requests_in_flight_when_versioning_is_enabled_preserve_versions(server)
     )
 
 
-def test_replicated_writes_are_rejected_and_change_nothing(server):
+def test_incomplete_replication_requests_are_rejected_and_change_nothing(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
