@@ -11,6 +11,10 @@ use tracing_subscriber::{Layer, fmt, registry};
 
 use crate::log_buffer::{LogBuffer, LogBufferLayer};
 
+/// Libraries that log only if the filter names them. They log errors for routine events, such as
+/// shutdown or each retry, and their callers log the ones that matter.
+const SILENCED_LIBRARIES: [&str; 4] = ["async_nats", "lapin", "openraft", "rskafka"];
+
 /// An error in setting up logging.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -63,14 +67,14 @@ fn filter(text: &str) -> Result<Targets, Error> {
     if let Some(word) = words.find(|word| word.parse::<LevelFilter>().is_err()) {
         return Err(invalid(format!("{word:?} is not a log level")));
     }
-    let targets: Targets = text
+    let mut targets: Targets = text
         .parse()
         .map_err(|reason: ParseError| invalid(reason.to_string()))?;
-    // openraft logs errors for routine events such as shutdown. `ClusterState` logs the fatal ones.
-    let targets = match targets.iter().any(|(target, _)| target == "openraft") {
-        true => targets,
-        false => targets.with_target("openraft", LevelFilter::OFF),
-    };
+    for library in SILENCED_LIBRARIES {
+        if !targets.iter().any(|(target, _)| target == library) {
+            targets = targets.with_target(library, LevelFilter::OFF);
+        }
+    }
     // Always enable the request span, so that every logged line has its request ID.
     Ok(targets.with_target("iam::request", LevelFilter::ERROR))
 }
