@@ -12,7 +12,8 @@ WORKDIR /source
 COPY . .
 # scripts/lab supplies a prebuilt binary instead of the source. Building jemalloc requires make.
 RUN test -x sarsen || { apt-get update -q && apt-get install -q -y --no-install-recommends make nodejs npm \
-    && scripts/console && SARSEN_REQUIRE_CONSOLE=1 cargo build --release --locked -p server \
+    && scripts/console \
+    && SARSEN_REQUIRE_CONSOLE=1 cargo build --release --locked -p server --features brokers \
     && mv target/release/sarsen . && rm -r target; }
 
 FROM ${BASE}

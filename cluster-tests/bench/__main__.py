@@ -59,7 +59,8 @@ def prepare_binaries(options):
     if os.environ.get("BENCH_BUILD"):
         if options.command == "console":
             subprocess.run([ROOT / "scripts/console"], check=True)
-        subprocess.run(["cargo", "build", "--release", "-p", "server", "-p", "cluster-tests"], cwd=ROOT, check=True)
+        build = "cargo build --release -p server -p cluster-tests --features server/brokers"
+        subprocess.run(build.split(), cwd=ROOT, check=True)
     if not options.load.exists():
         raise BenchError(f"{options.load} does not exist; build the package cluster-tests, or pass --load")
 
