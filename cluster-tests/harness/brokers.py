@@ -25,6 +25,8 @@ from harness.certificates import issue_certificate, openssl
 
 USER, PASSWORD = "events", "a-secret-of-a-broker"
 START_SECONDS = 300
+# The size limit of Kafka and NATS.
+MESSAGE_BYTES_MAX = 100_000
 KAFKA_LIBRARIES = ROOT / ".tools/kafka/libs"
 
 
@@ -116,30 +118,35 @@ class Broker:
 
 
 class Kafka(Broker):
-    """A single KRaft node. It creates topics on demand, with four partitions."""
+    """A KRaft node, alone or as the second broker of `first`. Topics are created on demand, with four partitions."""
 
     subsystem = "notify_kafka"
-    MESSAGE_BYTES_MAX = 100_000
+
+    def __init__(self, authority, first=None):
+        super().__init__(authority)
+        self.node_id, self.controller_port = (2, first.controller_port) if first else (1, free_port())
+        # A second broker unregisters when it stops, so that new topics do not use it.
+        self.stop_signal = signal.SIGTERM if first else signal.SIGKILL
 
     def configure(self):
-        controller = free_port()
+        controller = f"127.0.0.1:{self.controller_port}"
+        role, listener = (",controller", f",CONTROLLER://{controller}") if self.node_id == 1 else ("", "")
         openssl(self.tls, "pkey -in own.key -out own.pem")
         keystore = self.write("own.pem", (self.tls / "own.pem").read_text() + (self.tls / "own.crt").read_text())
         login = "org.apache.kafka.common.security"
         config = self.write(
             "server.properties",
-            f"""process.roles=broker,controller
-node.id=1
-controller.quorum.voters=1@127.0.0.1:{controller}
+            f"""process.roles=broker{role}
+node.id={self.node_id}
+controller.quorum.voters=1@{controller}
 controller.listener.names=CONTROLLER
 listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_SSL:SASL_SSL,CONTROLLER:PLAINTEXT
-listeners=PLAINTEXT://127.0.0.1:{self.port},SASL_SSL://127.0.0.1:{self.tls_port},CONTROLLER://127.0.0.1:{controller}
+listeners=PLAINTEXT://127.0.0.1:{self.port},SASL_SSL://127.0.0.1:{self.tls_port}{listener}
 log.dirs={self.home}/data
 log.cleaner.enable=false
 log.index.size.max.bytes=65536
 num.partitions=4
-message.max.bytes={self.MESSAGE_BYTES_MAX}
-broker.session.timeout.ms=18000
+message.max.bytes={MESSAGE_BYTES_MAX}
 ssl.keystore.type=PEM
 ssl.keystore.location={keystore}
 ssl.truststore.type=PEM
@@ -157,7 +164,7 @@ listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config={login}.scram.ScramLoginMo
         return [*java, "kafka.Kafka", config]
 
     def is_ready(self):
-        return super().is_ready() and "1 brokers" in self.kcat("-L", codes=(0, 1))
+        return super().is_ready() and f"broker {self.node_id} at" in self.kcat("-L", codes=(0, 1))
 
     def kcat(self, *arguments, **options):
         return run("kcat", "-b", f"127.0.0.1:{self.port}", *arguments, **options)
@@ -212,7 +219,6 @@ class Nats(Broker):
 
     subsystem = "notify_nats"
     stop_signal = signal.SIGTERM
-    MESSAGE_BYTES_MAX = 100_000
 
     def __init__(self, authority, authorization=None):
         super().__init__(authority)
@@ -229,7 +235,7 @@ authorization {{ users: [
 
     def configure(self):
         config = f"""listen: 127.0.0.1:{self.port}
-max_payload: {self.MESSAGE_BYTES_MAX}
+max_payload: {MESSAGE_BYTES_MAX}
 allow_non_tls: true
 tls {{ cert_file: "{self.tls}/own.crt", key_file: "{self.tls}/own.key", ca_file: "{self.tls}/ca.crt", verify: true, timeout: 30 }}
 {self.authorization}
@@ -319,7 +325,6 @@ class AmqpChannel:
 
 class RabbitMq(Broker):
     subsystem = "notify_amqp"
-    MESSAGE_BYTES_MAX = 100_000
 
     def configure(self):
         config = f"""listeners.tcp.1 = 127.0.0.1:{self.port}
@@ -331,7 +336,6 @@ ssl_options.verify = verify_peer
 ssl_options.fail_if_no_peer_cert = true
 default_user = {USER}
 default_pass = {PASSWORD}
-max_message_size = {self.MESSAGE_BYTES_MAX}
 """
         # A private port mapper, which would otherwise be started as a daemon and outlive the test.
         mapper_port = str(free_port())
@@ -491,7 +495,7 @@ ssl_key_file = '{self.tls}/own.key'
         return [programs / "postgres", "-D", data]
 
     def is_ready(self):
-        return "accepting" in run("pg_isready", "-h", "127.0.0.1", "-p", self.port, codes=(0, 1, 2))
+        return "accepting" in run("pg_isready", "-U", "postgres", "-h", "127.0.0.1", "-p", self.port, codes=(0, 1, 2))
 
     def query(self, statement):
         """Returns the rows of a statement with one column."""
@@ -514,3 +518,6 @@ ssl_key_file = '{self.tls}/own.key'
 
     def namespace(self, name):
         return dict(json.loads(row) for row in self.query(f"SELECT jsonb_build_array(key, value) FROM {name}"))
+
+
+ALL = (Kafka, Mosquitto, Nats, Postgres, RabbitMq, Redis)

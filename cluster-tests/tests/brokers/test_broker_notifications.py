@@ -1,0 +1,124 @@
+"""Bucket notifications from a server, built with the feature `brokers`, to real brokers."""
+
+import concurrent.futures
+import shutil
+import urllib.parse
+
+import pytest
+
+from harness import Server, assert_equal, wait_until
+from harness.brokers import PASSWORD, Kafka, Postgres, Redis
+from harness.cli import ALIAS, client
+
+DELIVERY_SECONDS = 180
+
+
+@pytest.fixture(scope="module")
+def server(authority, tmp_path_factory):
+    """A server that trusts the brokers' CA."""
+    certs = tmp_path_factory.mktemp("certs")
+    (certs / "CAs").mkdir()
+    shutil.copy(authority / "ca.crt", certs / "CAs")
+    with Server(flags=("--certs-dir", certs)) as running:
+        yield running
+        assert PASSWORD not in running.log.read_text(errors="replace")
+
+
+def config_set(broker, name, settings):
+    pairs = [f"{key}={value}" for key, value in settings.items()]
+    return "admin", "config", "set", ALIAS, f"{broker.subsystem}:{name}", *pairs
+
+
+def create_bucket(server, broker, name):
+    """Returns a new bucket whose changes go to the target `name`."""
+    kind = "postgresql" if isinstance(broker, Postgres) else broker.subsystem.removeprefix("notify_")
+    bucket = server.bucket()
+    client(server)("event", "add", f"{ALIAS}/{bucket}", f"arn:minio:sqs::{name}:{kind}", "--event", "put,delete")
+    return bucket
+
+
+def received_sizes(broker, name):
+    """Returns the object sizes of each key's first deliveries, in order. A deletion has size 0."""
+    sizes = {}
+    for record in broker.records(name):
+        found = record["s3"]["object"]
+        sizes.setdefault(urllib.parse.unquote_plus(found["key"]), {})[found.get("size", 0)] = None
+    return {key: list(found) for key, found in sizes.items()}
+
+
+def assert_received(broker, name, expected):
+    wait_until(f"{expected} arrive", lambda: received_sizes(broker, name) == expected, DELIVERY_SECONDS)
+
+
+@pytest.mark.parametrize("is_secure", [False, True], ids=["plain", "tls"])
+def test_changes_reach_the_broker(server, broker, name, is_secure):
+    mc, s3, key = client(server), server.client(), "a b+c/é&.txt"
+    mc(*config_set(broker, name, broker.secure_settings(name) if is_secure else broker.settings(name)))
+    assert PASSWORD not in mc("admin", "config", "get", ALIAS, broker.subsystem)
+    bucket = create_bucket(server, broker, name)
+    s3.put_object(Bucket=bucket, Key=key, Body=b"abc")
+    s3.delete_object(Bucket=bucket, Key=key)
+    assert_received(broker, name, {key: [3, 0]})
+    if not isinstance(broker, Postgres | Redis):
+        first = broker.read(name)[0]
+        assert_equal((first["EventName"], first["Key"]), ("s3:ObjectCreated:Put", f"{bucket}/{key}"))
+
+
+def test_wrong_password_is_refused_at_configuration(server, broker, name):
+    mc = client(server)
+    code, _, error = mc.run(*config_set(broker, name, broker.secure_settings(name, "a-wrong-password")))
+    assert code != 0 and "auth" in error.lower() and "a-wrong-password" not in error, error
+    assert name not in mc("admin", "config", "export", ALIAS)
+
+
+def test_no_event_is_missing_after_an_outage_and_a_server_crash(server, broker, name):
+    client(server)(*config_set(broker, name, broker.secure_settings(name)))
+    bucket, s3, keys = create_bucket(server, broker, name), server.client(), [f"key-{number}" for number in range(8)]
+
+    def write(sizes):
+        def overwrite(key):
+            for size in sizes:
+                s3.put_object(Bucket=bucket, Key=key, Body=bytes(size))
+
+        return [pool.submit(overwrite, key) for key in keys]
+
+    def finish(writes):
+        for done in writes:
+            done.result()
+
+    with concurrent.futures.ThreadPoolExecutor(len(keys)) as pool:
+        finish(write(range(1, 6)))
+        writes = write(range(6, 16))
+        broker.stop()
+        try:
+            finish(writes)
+            finish(write(range(16, 21)))
+            server.kill()
+            server.start()
+        finally:
+            broker.start()
+        finish(write(range(21, 26)))
+    assert_received(broker, name, {key: list(range(1, 26)) for key in keys})
+
+
+def test_namespace_follows_the_bucket(server, brokers, name):
+    for broker in brokers(Postgres), brokers(Redis):
+        client(server)(*config_set(broker, name, {**broker.settings(name), "format": "namespace"}))
+        bucket, s3 = create_bucket(server, broker, name), server.client()
+        s3.put_object(Bucket=bucket, Key="gone")
+        wait_until("the entry exists", lambda: list(broker.namespace(name)) == [f"{bucket}/gone"], DELIVERY_SECONDS)
+        s3.delete_object(Bucket=bucket, Key="gone")
+        s3.put_object(Bucket=bucket, Key="a b")
+        wait_until("the entries change", lambda: list(broker.namespace(name)) == [f"{bucket}/a b"], DELIVERY_SECONDS)
+
+
+def test_minio_variables_configure_a_target(brokers, name):
+    kafka = brokers(Kafka)
+    settings = {**kafka.secure_settings(name), "enable": "on", "tls_skip_verify": "on", "queue_dir": "/nonexistent"}
+    settings["producer_compression_codec"] = "gzip"
+    with Server(
+        variables={f"MINIO_NOTIFY_KAFKA_{key.upper()}_MAIN": value for key, value in settings.items()}
+    ) as server:
+        server.client().put_object(Bucket=create_bucket(server, kafka, "MAIN"), Key="key", Body=b"a")
+        assert_received(kafka, name, {"key": [1]})
+        assert "MINIO_NOTIFY" not in server.log.read_text(), "a variable was reported as ignored"
