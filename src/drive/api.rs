@@ -9,6 +9,7 @@ use types::{DataId, DeploymentId, DriveId, Epoch, RecordHeader, RecordKind, Sequ
 
 use crate::format_level::FormatLevel;
 use crate::heal_watermarks::HealWatermarks;
+use crate::queue_entry::{QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite};
 use crate::record_key::RecordKey;
 
 /// A failed drive operation. No variant is evidence that a key is absent.
@@ -133,6 +134,8 @@ pub struct Commit {
     pub record: Arc<Record>,
     /// This drive's frame of an inline object (a 32-byte hash, then the shard), or [`NO_SHARD`].
     pub inline: Option<Bytes>,
+    /// Queue entries to store atomically with the record. They outlive it.
+    pub queued: Vec<QueueEntry>,
 }
 
 /// A value for [`Commit::inline`] that stores a record without its inline shard or shard file,
@@ -370,6 +373,9 @@ pub struct MetaWrite {
     pub value: Option<Bytes>,
 }
 
+/// The error of a drive that does not implement the queue requests.
+const NO_QUEUE: Error = Error::Io(std::io::ErrorKind::Unsupported);
+
 /// One drive of an erasure set.
 pub trait Drive: Send + Sync {
     /// Returns the drive's current identity.
@@ -415,6 +421,24 @@ pub trait Drive: Send + Sync {
     fn mark_committed(&self, update: WatermarkUpdate);
     /// Removes records, and the shard files that only they refer to.
     fn discard(&self, discard: Discard) -> DriveFuture<()>;
+    /// Inserts and removes queue entries atomically and durably, even on a full drive.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Fenced`] if the stored fence is higher, and other variants if the drive cannot
+    /// write.
+    fn write_queue(&self, _write: QueueWrite) -> DriveFuture<()> {
+        Box::pin(std::future::ready(Err(NO_QUEUE)))
+    }
+    /// Raises fences, then returns one page of the IDs of queue entries. A fence that is too low
+    /// is reported in the page.
+    fn scan_queue(&self, _scan: QueueScan) -> DriveFuture<QueuePage> {
+        Box::pin(std::future::ready(Err(NO_QUEUE)))
+    }
+    /// Returns the queue entries of some changes.
+    fn read_queue(&self, _read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
+        Box::pin(std::future::ready(Err(NO_QUEUE)))
+    }
     /// Starts writing the shard file `data` for `record_key`. If a record already refers to `data`,
     /// committing it again installs the file as a new local generation.
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>>;

@@ -42,6 +42,7 @@ mod index;
 #[cfg(any(test, feature = "memory"))]
 mod memory;
 mod os_error;
+mod queue_entry;
 mod record_key;
 #[cfg(any(test, feature = "suite"))]
 mod suite;
@@ -69,6 +70,9 @@ pub use format_level::{FormatLevel, TooNew};
 pub use heal_watermarks::HealWatermarks;
 #[cfg(any(test, feature = "memory"))]
 pub use memory::{Fault, MemoryDrive};
+pub use queue_entry::{
+    ChangeId, QueueEntry, QueueEntryId, QueuePage, QueueRead, QueueScan, QueueWrite,
+};
 pub use record_key::{KeySpace, RecordKey};
 #[cfg(any(test, feature = "suite"))]
 pub use suite::{DriveFactory, run_conformance_suite};

@@ -24,6 +24,7 @@ use crate::api::{
     WatermarkUpdate,
 };
 use crate::heal_watermarks::HealWatermarks;
+use crate::queue_entry::{QueueEntry, QueueEntryId, QueuePage, QueueRead, QueueScan, QueueWrite};
 use crate::record_key::RecordKey;
 use disk::Disk;
 
@@ -208,6 +209,11 @@ impl MemoryDrive {
     /// Returns the sorted IDs of the committed shard files.
     pub fn files(&self) -> Vec<DataId> {
         self.state.lock().disk.files()
+    }
+
+    /// Returns the sorted IDs of the queue entries.
+    pub fn queue_entries(&self) -> Vec<QueueEntryId> {
+        self.state.lock().disk.queue.keys().copied().collect()
     }
 
     /// Returns the sorted IDs of the shard files that no record refers to.
@@ -430,6 +436,28 @@ impl Drive for MemoryDrive {
                 return Err(Error::Io(std::io::ErrorKind::Other));
             }
             state.disk.discard(&discard)
+        })
+    }
+
+    fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
+        self.execute(move |state| {
+            state.check(Access::Write)?;
+            state.disk.write_queue(write)
+        })
+    }
+
+    fn scan_queue(&self, scan: QueueScan) -> DriveFuture<QueuePage> {
+        self.execute(move |state| {
+            state.check(Access::Read)?;
+            state.check(Access::Write)?;
+            Ok(state.disk.scan_queue(&scan))
+        })
+    }
+
+    fn read_queue(&self, read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
+        self.execute(move |state| {
+            state.check(Access::Read)?;
+            Ok(state.disk.read_queue(&read))
         })
     }
 

@@ -43,6 +43,9 @@
 //!
 //! **Discards.** Discarding a missing record succeeds.
 //!
+//! **Queue entries.** The entries of a commit are stored if and only if its record is. They stay
+//! until a queue write removes them.
+//!
 //! **Crashes.** Acknowledged records, files, fences, metadata KV writes and removals survive. An
 //! unacknowledged write survives either completely or not at all.
 
@@ -50,6 +53,7 @@ mod durability;
 mod files;
 mod fixture;
 mod lockstep;
+mod queue;
 mod records;
 mod scans;
 
@@ -99,6 +103,8 @@ pub async fn run_conformance_suite(factory: &mut impl DriveFactory) {
     scans::delimiter_skips_only_after_listed_key(factory).await;
     scans::delimiter_matches_only_in_object_key(factory).await;
     scans::scan_above_omits_covered_records(factory).await;
+    queue::entries_commit_with_their_record_and_outlive_it(factory).await;
+    queue::scans_select_slots_and_raise_fences(factory).await;
     durability::metadata_kv_writes_survive_restart(factory).await;
     durability::log_positions_are_monotonic_and_durable(factory).await;
     durability::acknowledged_writes_survive_restart(factory).await;

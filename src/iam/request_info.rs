@@ -25,6 +25,8 @@ const CREDENTIAL_ERRORS: [ErrorCode; 7] = [
 /// A response extension that describes the request, for metrics, traces and the audit log.
 #[derive(Clone, Default)]
 pub struct RequestInfo {
+    /// The ID of an S3 request.
+    pub request_id: Option<types::RequestId>,
     /// The S3 operation, such as `PutObject`.
     pub operation: Option<&'static str>,
     /// The MinIO extension that the request uses, such as `snowball`.

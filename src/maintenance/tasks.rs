@@ -191,6 +191,7 @@ mod tests {
             size: size as u64,
             class: StorageClass::Standard,
             now: Timestamp::from_millis(0),
+            context: None,
         };
         let mut body = Bytes::from(vec![7; size]);
         let done = store.put(BucketId::from_u64(1), &key, &put, &mut body);

@@ -20,6 +20,21 @@ pub struct Location {
 }
 
 impl Location {
+    /// Returns a location that selects the same slot and sets as the key with this
+    /// [`Self::key_hash`]. Its rotation is 0.
+    pub fn from_key_hash(slot: Slot, key_hash: u64) -> Self {
+        Self {
+            slot,
+            rotation: 0,
+            set_hash: key_hash,
+        }
+    }
+
+    /// Returns 64 bits of the key's hash, which are independent of its slot.
+    pub fn key_hash(&self) -> u64 {
+        self.set_hash
+    }
+
     /// Returns the index of the key's erasure set in a pool that has `sets` sets.
     pub fn set(&self, sets: usize) -> usize {
         usize::try_from(self.set_hash % (sets.max(1) as u64))

@@ -82,7 +82,7 @@ pub fn decode_position(pos: proto::DrivePosition) -> Option<DrivePosition> {
     Some((pool, set, u8::try_from(pos.index).ok()?))
 }
 
-fn decode_slot(number: u32) -> Option<Slot> {
+pub(crate) fn decode_slot(number: u32) -> Option<Slot> {
     let number = u16::try_from(number).ok();
     number.filter(|number| *number < Slot::COUNT).map(Slot::new)
 }

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{RecordKey, VersionSelector};
+use drive::{ChangeId, Fence, QueueEntry, QueueEntryId, QueuePage, RecordKey, VersionSelector};
 use quorum::DriveMask;
 use types::{
     BucketId, DataLocation, Epoch, Etag, Foreign, ForeignOrigin, NanoTimestamp, RecordHeader,
-    RecordKind, SequenceNumber, StorageClass, Timestamp, VersionId,
+    RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
 };
 
 use crate::{self as proto, bootstrap, codec};
@@ -213,6 +213,25 @@ convert! {
     })
 }
 convert_enum!(ForeignOrigin => proto::ForeignOrigin { Replica, Import });
+convert! { Slot, u32, |slot| slot.number().into(), |number| codec::decode_slot(number) }
+convert! { Fence, proto::Fence, |fence| (*fence).into(), |fence| codec::decode_fence(fence) }
+convert! {
+    QueueEntryId, Bytes,
+    |id| Bytes::copy_from_slice(&id.to_bytes()),
+    |bytes| Self::from_bytes(&bytes)
+}
+convert! {
+    ChangeId, Bytes,
+    |change| QueueEntryId::first_of(*change).to_proto(),
+    |bytes| QueueEntryId::from_bytes(&bytes).map(|id| id.change)
+}
+convert! {
+    (QueueEntryId, bool), proto::QueuePageEntry,
+    |(id, committed)| proto::QueuePageEntry { id: id.to_proto(), committed: *committed },
+    |entry| Some((QueueEntryId::from_bytes(&entry.id)?, entry.committed))
+}
+convert_struct!(QueueEntry => proto::QueueEntry { id, body });
+convert_struct!(QueuePage => proto::QueuePage { entries, fenced, next });
 convert_enum!(RecordKind => proto::RecordKind { Object, DeleteMarker, Tombstone });
 convert_enum!(StorageClass => proto::StorageClass { Standard, Reduced });
 convert_enum!(DataLocation => proto::DataLocation { None, Inline, File, Parts });

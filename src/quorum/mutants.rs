@@ -48,6 +48,16 @@ pub enum ProtocolRule {
     ReadPastLateVersions,
     /// A foreign version that already exists is not created again.
     ImportOnce,
+    /// A queue entry is dropped only if a read quorum of voting drives lacks it.
+    QueueDropNeedsProof,
+    /// A leaseholder delivers the entries of a slot only after it has loaded the earlier ones.
+    QueueLoadsBeforeDelivery,
+    /// A record that gets a new sequence number keeps its queue entries.
+    QueueFollowsRecord,
+    /// A rebuilding drive receives the pending queue entries before it votes.
+    QueueRebuildsBeforeVoting,
+    /// The migration of a slot moves its queue entries before it finishes.
+    QueueMovesWithSlot,
 }
 
 #[cfg(feature = "mutants")]

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFactory, DriveFuture, DriveRecords, Error, Fault,
-    Fence, HealWatermarks, Identity, MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan,
-    ScanPage, ShardReader, ShardStager, Status, VersionSelector, WatermarkUpdate,
-    run_conformance_suite,
+    Fence, HealWatermarks, Identity, MemoryDrive, MetaWrite, QueueEntry, QueuePage, QueueRead,
+    QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager,
+    Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
 };
 use tokio::time::sleep;
 use types::{BucketId, DataId, DeploymentId, DriveId, Epoch, ObjectKey, Slot};
@@ -77,6 +77,15 @@ impl Drive for RemoteTestDrive {
     }
     fn discard(&self, discard: Discard) -> DriveFuture<()> {
         self.remote.discard(discard)
+    }
+    fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
+        self.remote.write_queue(write)
+    }
+    fn scan_queue(&self, scan: QueueScan) -> DriveFuture<QueuePage> {
+        self.remote.scan_queue(scan)
+    }
+    fn read_queue(&self, read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
+        self.remote.read_queue(read)
     }
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
         self.remote.stage(data, record_key)

@@ -6,13 +6,16 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use drive::{Commit, Discard, Drive, Error, RecordKey, RecordsRequest, Status};
+use drive::{
+    Commit, Discard, Drive, Error, QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest,
+    Status,
+};
 use futures_util::Stream;
 use futures_util::stream::FuturesUnordered;
-use proto::codec;
 use proto::forward::ForwardCall;
 use proto::mux_request::Op;
 use proto::mux_response::Outcome;
+use proto::{Convert, codec};
 use tokio::time::{Sleep, sleep};
 use tonic::{Status as GrpcStatus, Streaming};
 use types::{DriveId, NodeId, RequestId};
@@ -92,6 +95,10 @@ pub(crate) fn malformed_request() -> GrpcStatus {
 
 pub(crate) fn parse_record_key(bytes: &bytes::Bytes) -> Result<Arc<RecordKey>, GrpcStatus> {
     codec::decode_record_key(bytes).ok_or_else(malformed_request)
+}
+
+fn parse<T: Convert<P>, P>(field: P) -> Result<T, GrpcStatus> {
+    T::from_proto(field).ok_or_else(malformed_request)
 }
 
 type ResponseFuture = Pin<Box<dyn Future<Output = Vec<proto::MuxResponse>> + Send>>;
@@ -215,6 +222,9 @@ async fn handle_request(
         Some(Op::MarkCommitted(request)) => mark_committed(server, request),
         Some(Op::Discard(request)) => discard(server, request).await,
         Some(Op::Unstage(request)) => unstage(server, request).await,
+        Some(Op::WriteQueue(request)) => Box::pin(write_queue(server, request)).await,
+        Some(Op::ScanQueue(request)) => Box::pin(scan_queue(server, request)).await,
+        Some(Op::ReadQueue(request)) => Box::pin(read_queue(server, request)).await,
         Some(Op::Forward(call)) => Box::pin(forward(&session, call)).await,
         Some(Op::Pin(_) | Op::Read(_) | Op::Unpin(_)) | None => Err(malformed_request()),
     };
@@ -264,6 +274,7 @@ async fn commit(server: &RpcServer, request: Box<proto::CommitRequest>) -> OpRes
             .and_then(decode_record)
             .ok_or_else(malformed_request)?,
         inline: request.inline,
+        queued: parse(request.queued)?,
     };
     let watermarks = request.watermarks.as_ref().map(codec::decode_watermarks);
     let watermarks = watermarks
@@ -358,6 +369,42 @@ async fn discard(server: &RpcServer, request: proto::DiscardRequest) -> OpResult
     discarded.await.map_err(|error| error_to_status(&error))?;
     target.check()?;
     Ok(vec![Outcome::Done(true)])
+}
+
+async fn write_queue(server: &RpcServer, request: proto::WriteQueueRequest) -> OpResult {
+    let target = TargetDrive::find(server, request.target)?;
+    let written = target.drive.write_queue(QueueWrite {
+        fence: parse(request.fence)?,
+        insert: parse(request.insert)?,
+        remove: parse(request.remove)?,
+    });
+    written.await.map_err(|error| error_to_status(&error))?;
+    target.check()?;
+    Ok(vec![Outcome::Done(true)])
+}
+
+async fn scan_queue(server: &RpcServer, request: proto::ScanQueueRequest) -> OpResult {
+    let target = TargetDrive::find(server, request.target)?;
+    let page = target.drive.scan_queue(QueueScan {
+        fences: parse::<Vec<drive::Fence>, _>(request.fences)?.into(),
+        start: parse(request.start)?,
+        max_entries: parse(request.entries_max)?,
+    });
+    let page = page.await.map_err(|error| error_to_status(&error))?;
+    target.check()?;
+    Ok(vec![Outcome::QueuePage(page.to_proto())])
+}
+
+async fn read_queue(server: &RpcServer, request: proto::ReadQueueRequest) -> OpResult {
+    let target = TargetDrive::find(server, request.target)?;
+    let entries = target.drive.read_queue(QueueRead {
+        changes: parse(request.changes)?,
+        target: request.queue_target,
+    });
+    let entries = entries.await.map_err(|error| error_to_status(&error))?;
+    target.check()?;
+    let entries = entries.to_proto();
+    Ok(vec![Outcome::QueueEntries(proto::QueueEntries { entries })])
 }
 
 #[cfg(test)]

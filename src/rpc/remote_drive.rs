@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, HealWatermarks, Identity,
-    MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status,
-    WatermarkUpdate,
+    MetaWrite, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest,
+    Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
 use parking_lot::Mutex;
-use proto::codec;
 use proto::mux_request::Op;
 use proto::mux_response::Outcome;
+use proto::{Convert, codec};
 use tokio::time::timeout;
 use tonic::Status as GrpcStatus;
 use types::DataId;
@@ -199,6 +199,7 @@ impl DriveClient {
             record: Some(codec::encode_record(&commit.record)),
             inline: commit.inline,
             watermarks: watermarks.map(proto::Watermarks::from),
+            queued: commit.queued.to_proto(),
         })));
         let responses = responses.await?;
         let Some(Outcome::Commit(response)) = responses.first() else {
@@ -287,6 +288,51 @@ impl DriveClient {
             files_to_keep: codec::encode_files(&discard.keep),
         }));
         done.await.map(|_| ())
+    }
+
+    async fn write_queue(&self, write: QueueWrite) -> Result<(), Error> {
+        let done = self.call(Op::WriteQueue(proto::WriteQueueRequest {
+            target: Some(proto::DriveTarget {
+                for_quorum: false,
+                ..self.target()?
+            }),
+            fence: write.fence.to_proto(),
+            insert: write.insert.to_proto(),
+            remove: write.remove.to_proto(),
+        }));
+        done.await.map(|_| ())
+    }
+
+    async fn scan_queue(&self, scan: QueueScan) -> Result<QueuePage, Error> {
+        let responses = self.call(Op::ScanQueue(proto::ScanQueueRequest {
+            // A leaseholder learns of an admission from the drive's fences.
+            target: Some(proto::DriveTarget {
+                membership_epoch: 0,
+                ..self.target()?
+            }),
+            fences: scan.fences.iter().map(|fence| (*fence).into()).collect(),
+            start: scan.start.to_proto(),
+            entries_max: scan.max_entries.to_proto(),
+        }));
+        let Some(Outcome::QueuePage(page)) = responses.await?.pop() else {
+            return Err(MALFORMED_RESPONSE);
+        };
+        // A continuation that does not advance would make the caller loop forever.
+        let advances = |page: &QueuePage| page.next.is_none_or(|next| next > scan.start);
+        let page = QueuePage::from_proto(page).filter(advances);
+        page.ok_or(MALFORMED_RESPONSE)
+    }
+
+    async fn read_queue(&self, read: QueueRead) -> Result<Vec<QueueEntry>, Error> {
+        let responses = self.call(Op::ReadQueue(proto::ReadQueueRequest {
+            target: Some(self.target()?),
+            changes: read.changes.to_proto(),
+            queue_target: read.target,
+        }));
+        let Some(Outcome::QueueEntries(found)) = responses.await?.pop() else {
+            return Err(MALFORMED_RESPONSE);
+        };
+        Convert::from_proto(found.entries).ok_or(MALFORMED_RESPONSE)
     }
 
     async fn unstage(&self, data: DataId) -> Result<(), Error> {
@@ -394,6 +440,26 @@ impl Drive for RemoteDrive {
         self.with_timeout(
             DISK_TIMEOUT,
             |inner| async move { inner.discard(discard).await },
+        )
+    }
+
+    fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
+        self.with_timeout(DISK_TIMEOUT, |inner| async move {
+            inner.write_queue(write).await
+        })
+    }
+
+    fn scan_queue(&self, scan: QueueScan) -> DriveFuture<QueuePage> {
+        self.with_timeout(
+            DISK_TIMEOUT,
+            |inner| async move { inner.scan_queue(scan).await },
+        )
+    }
+
+    fn read_queue(&self, read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
+        self.with_timeout(
+            DISK_TIMEOUT,
+            |inner| async move { inner.read_queue(read).await },
         )
     }
 

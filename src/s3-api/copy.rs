@@ -9,10 +9,10 @@ use s3_types::{
     ChecksumAlgorithm, Checksummer, CopyObject, CopySource, Directive, ErrorCode, ObjectChecksum,
     S3Error, UploadPartCopy,
 };
-use store::{ObjectMetadata, PutParams, PutPartParams, WriteError};
+use store::{ObjectMetadata, PutParams, PutPartParams};
 use types::{ByteRange, RecordHeader, VersionId};
 
-use crate::error::map_store_error;
+use crate::error::{map_store_error, map_write_error};
 use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum};
@@ -190,14 +190,6 @@ fn check_size(size: u64) -> Result<(), S3Error> {
     )))
 }
 
-/// Converts a write error. A body error is a failure to read the source.
-fn map_write_error(error: WriteError<S3Error>) -> S3Error {
-    match error {
-        WriteError::Store(error) => map_store_error(&error),
-        WriteError::Body(error) => error,
-    }
-}
-
 /// Returns the range of the entire source.
 ///
 /// Rejects an oversized source, and a copy onto itself that changes nothing. Copying an explicit
@@ -262,6 +254,7 @@ pub(crate) async fn object(
         size: body.size(),
         class: op.new.storage_class,
         now: req.now,
+        context: Some(req.event_context()),
     };
     let reservation = handler.quotas.reserve(&bucket, extent.1)?;
     check_preconditions(handler, object_ref, &put.preconditions).await?;

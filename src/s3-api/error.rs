@@ -4,7 +4,7 @@ use s3_types::{ErrorCode, S3Error};
 
 /// Converts a store error to an S3 error, and logs server-side failures.
 pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
-    use store::Error;
+    use store::{Cause, Error};
     let code = match error {
         Error::NoSuchKey | Error::DeleteMarker { .. } => ErrorCode::NoSuchKey,
         Error::NoSuchVersion => ErrorCode::NoSuchVersion,
@@ -18,6 +18,9 @@ pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
         }
         Error::Full => ErrorCode::XMinioStorageFull,
         Error::BodyLength { .. } => ErrorCode::IncompleteBody,
+        Error::Unavailable(cause @ (Cause::QueueFull | Cause::QueueEntryTooLarge)) => {
+            return S3Error::new(ErrorCode::ServiceUnavailable, cause.to_string());
+        }
         Error::Unavailable(_) => ErrorCode::ServiceUnavailable,
         Error::Damaged | Error::CorruptName(_) => ErrorCode::InternalError,
     };
@@ -28,6 +31,14 @@ pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
         tracing::warn!(%error, "object store operation failed");
     }
     code.into()
+}
+
+/// Converts the error of a write. That of its body is already an S3 error.
+pub(crate) fn map_write_error(error: store::WriteError<S3Error>) -> S3Error {
+    match error {
+        store::WriteError::Store(error) => map_store_error(&error),
+        store::WriteError::Body(error) => error,
+    }
 }
 
 /// Converts a failed cluster state proposal to an S3 error.

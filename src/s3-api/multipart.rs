@@ -354,6 +354,7 @@ pub(crate) async fn complete(
             etag: sse::stored_etag(handler, object, sse_mode, validated.etag),
             checksum,
             now,
+            context: Some(req.event_context()),
         };
         let uploads = handler.store.multipart();
         match uploads.complete(bucket.id(), &op.key, id, &complete).await {

@@ -22,13 +22,13 @@ use s3_types::{
 };
 use store::{
     DeleteParams, EtagPattern, Extent, ObjectMetadata, Preconditions, PutParams, StoredVersion,
-    Versioning, WriteError,
+    Versioning,
 };
 use types::{
     BucketName, ByteRange, Etag, ObjectKey, RangeSpec, SequenceNumber, Timestamp, VersionId,
 };
 
-use crate::error::map_store_error;
+use crate::error::{map_store_error, map_write_error};
 use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::S3Handler;
 use crate::metadata::from_stored_checksum;
@@ -176,6 +176,7 @@ pub(crate) async fn write(
         size: body.size(),
         class,
         now,
+        context: Some(req.event_context()),
     };
     let reservation = handler.quotas.reserve(&bucket, extent.1)?;
     if check_early {
@@ -187,10 +188,7 @@ pub(crate) async fn write(
         .put(bucket.id(), &op.key, &put, &mut body)
         .await;
     reservation.finish(written.is_ok());
-    let mut written = written.map_err(|error| match error {
-        WriteError::Store(error) => map_store_error(&error),
-        WriteError::Body(error) => error,
-    })?;
+    let mut written = written.map_err(map_write_error)?;
     body.rewrap_if_outdated(written.version).await?;
     let etag = foreign
         .and_then(|it| it.etag)
@@ -616,6 +614,7 @@ async fn delete_one(
         preconditions: conditions,
         now: req.now,
         bypass_governance: lock::may_bypass_governance(handler, req, (name, key, version)).await?,
+        context: Some(req.event_context()),
     };
     let deleted = handler.store.delete(bucket.id(), key, &delete).await;
     deleted.map_err(|error| map_store_error(&error))

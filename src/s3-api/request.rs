@@ -20,7 +20,7 @@ use auth::{Action, ConditionValues, Identity, Resource};
 use bytes::Bytes;
 use cluster_state::{Bucket, State};
 use http::Method;
-use http::header::HOST;
+use http::header::{HOST, HeaderName, USER_AGENT};
 use http::request::Parts;
 use iam::{
     AuthenticatedRequest, ClientConnection, IncomingBody, RequestContext, RequestInfo,
@@ -30,7 +30,7 @@ use s3_types::{
     BodyChecksum, BodyHeaders, CustomerKeys, Encryption, ErrorCode, Extension, ForeignRequest,
     ObjectOwnership, Op, S3Error,
 };
-use store::{Body, ObjectMetadata, StoredVersion};
+use store::{Body, EventContext, ObjectMetadata, StoredVersion};
 use types::{BucketName, Timestamp, VersionId};
 
 use self::actions::required_action;
@@ -42,6 +42,8 @@ use crate::handler::S3Handler;
 
 /// How long an authorization is reused while the cluster state is unchanged, in milliseconds.
 const AUTHORIZATION_TTL_MS: u64 = 1000;
+/// The maximum length in bytes of a header value in an [`EventContext`].
+const EVENT_HEADER_LEN_MAX: usize = 256;
 
 /// The result of authorizing a request against the current cluster state.
 struct Authorization {
@@ -82,6 +84,8 @@ pub(crate) struct S3Request {
     pub(crate) bypass_governance: bool,
     /// Receives details for the audit log and traces, if they are enabled.
     pub(crate) info_cell: Option<RequestInfoCell>,
+    /// Describes the request to the durable queue. `None` for a GET or HEAD.
+    event_context: Option<Box<EventContext>>,
 }
 
 impl S3Request {
@@ -99,6 +103,11 @@ impl S3Request {
             metadata,
         )?;
         Ok((self, body))
+    }
+
+    /// Returns the description of the request that accompanies its changes.
+    pub(crate) fn event_context(&self) -> EventContext {
+        self.event_context.as_deref().cloned().unwrap_or_default()
     }
 
     /// Returns a flag that is set once the entire body has been received.
@@ -299,6 +308,7 @@ impl S3Handler {
         let mut req = S3Request {
             grant,
             write_op: is_write.then(|| Box::new(op.clone())),
+            event_context: event_context(head, &ctx, (client, now), info),
             ctx,
             now,
             state,
@@ -341,6 +351,40 @@ impl S3Handler {
         authenticated.state = self.cluster_state.view();
         Ok(())
     }
+}
+
+/// Describes a request that may change objects, for the entries of the durable queue.
+fn event_context(
+    head: &Parts,
+    ctx: &RequestContext,
+    (client, now): (ClientConnection, Timestamp),
+    info: &RequestInfo,
+) -> Option<Box<EventContext>> {
+    if matches!(head.method, Method::GET | Method::HEAD) {
+        return None;
+    }
+    let header = |name: HeaderName| {
+        let value = head.headers.get(name).and_then(|it| it.to_str().ok());
+        // The value is ASCII, so it can be cut anywhere.
+        let value = value.unwrap_or_default();
+        value
+            .get(..EVENT_HEADER_LEN_MAX)
+            .unwrap_or(value)
+            .to_owned()
+    };
+    let principal = ctx.identity().access_key();
+    Some(Box::new(EventContext {
+        origin: store::ChangeOrigin::Client,
+        operation: info.operation.unwrap_or_default().to_owned(),
+        principal: principal.map_or_else(String::new, |it| it.as_str().to_owned()),
+        source_ip: client.address.to_canonical().to_string(),
+        host: header(HOST),
+        request_id: info
+            .request_id
+            .map_or_else(String::new, |it| it.to_string()),
+        user_agent: header(USER_AGENT),
+        time: Some(now),
+    }))
 }
 
 /// Returns the request's URL as the client sent it, without the query.

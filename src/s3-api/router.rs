@@ -65,6 +65,7 @@ impl S3Handler {
         // the next response on the connection, so it must be closed.
         let skipped_continue = body_state.is_complete() && head.headers.contains_key(EXPECT);
         let mut info = RequestInfo {
+            request_id: Some(id),
             operation: Some("Unknown"),
             ..RequestInfo::default()
         };

@@ -414,6 +414,8 @@ fn start_store(
         cluster_state,
         Arc::new(router),
     ));
+    // Other nodes may forward changes before startup has set the rules that apply to them.
+    store.queue().require_rules();
     store.set_clock(GossipClock {
         node_id,
         members: Arc::clone(&publisher.members),

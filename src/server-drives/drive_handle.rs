@@ -8,7 +8,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Identity, LocalDrive, MetaWrite,
-    RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
+    QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan,
+    ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
 use parking_lot::RwLock;
 use server_config::Endpoint;
@@ -224,6 +225,18 @@ impl Drive for DriveHandle {
 
     fn discard(&self, discard: Discard) -> DriveFuture<()> {
         self.call("storage.Discard", |drive| drive.discard(discard))
+    }
+
+    fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
+        self.call("storage.WriteQueue", |drive| drive.write_queue(write))
+    }
+
+    fn scan_queue(&self, scan: QueueScan) -> DriveFuture<QueuePage> {
+        self.call("storage.ScanQueue", |drive| drive.scan_queue(scan))
+    }
+
+    fn read_queue(&self, read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
+        self.call("storage.ReadQueue", |drive| drive.read_queue(read))
     }
 
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {

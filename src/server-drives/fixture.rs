@@ -172,6 +172,7 @@ impl TestNode {
                 size: bytes.len() as u64,
                 class: StorageClass::Standard,
                 now: Timestamp::from_millis(1),
+                context: None,
             };
             let mut body = Bytes::from(bytes);
             let result = self
@@ -189,6 +190,7 @@ impl TestNode {
             preconditions: Preconditions::Unconditional,
             now: Timestamp::from_millis(2),
             bypass_governance: false,
+            context: None,
         };
         let result = self.store.delete(self.bucket, &key(name), &delete).await;
         result.unwrap();
@@ -239,6 +241,7 @@ impl TestNode {
             checksum: None,
             parts,
             now: Timestamp::from_millis(5),
+            context: None,
         };
         let result = self
             .store

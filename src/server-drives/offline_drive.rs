@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
-    RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status,
-    WatermarkUpdate,
+    QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan,
+    ScanPage, ShardRead, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
 use types::DataId;
 
@@ -83,6 +83,18 @@ impl Drive for OfflineDrive {
     fn mark_committed(&self, _marks: WatermarkUpdate) {}
 
     fn discard(&self, _discard: Discard) -> DriveFuture<()> {
+        self.fail()
+    }
+
+    fn write_queue(&self, _write: QueueWrite) -> DriveFuture<()> {
+        self.fail()
+    }
+
+    fn scan_queue(&self, _scan: QueueScan) -> DriveFuture<QueuePage> {
+        self.fail()
+    }
+
+    fn read_queue(&self, _read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
         self.fail()
     }
 

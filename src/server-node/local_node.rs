@@ -499,6 +499,7 @@ impl MonitoredNode for LocalNode {
             certificate_expiry_s: self.certificate_expiry_s(),
             heal: self.heal_metrics(&peers),
             lifecycle: self.store.counters().lifecycle(),
+            queue: self.store.queue().stats(),
             audit: self.sources.sinks.audit.stats(),
             log_webhooks: self.sources.sinks.audit.log_stats(),
             auth_failures: self.sources.sinks.auth_failures.by_reason(),

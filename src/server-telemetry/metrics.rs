@@ -9,6 +9,7 @@ mod host;
 mod page;
 mod peers;
 mod process;
+mod queue;
 mod render;
 mod snapshot;
 mod state_usage;

@@ -292,6 +292,7 @@ mod tests {
                 certificate_expiry_s: None,
                 heal,
                 lifecycle: store::LifecycleStats::default(),
+                queue: Vec::new(),
                 audit: Vec::new(),
                 log_webhooks: Vec::new(),
                 auth_failures: Vec::new(),

@@ -59,6 +59,7 @@ use server_telemetry::router::Router;
 use server_telemetry::startup_gate::StartupGate;
 use server_telemetry::{logging, storage_trace};
 use server_update::{Process, Updater};
+use store::QueueRules;
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -474,10 +475,17 @@ async fn start_node(
         Some(acceptor) => server_cluster::start_node(config, acceptor, control).await?,
         None => start_single_node(config).await?,
     };
+    let rules = queue_rules(config, &started);
+    started.store.queue().set_rules(rules);
     store_format_level(&started).await;
     let keyring = open_keyring(config, &started).await;
     create_initial_buckets(&started).await;
     Ok((started, keyring))
+}
+
+/// Returns the rules that select the entries of the durable queue.
+fn queue_rules(_config: &Config, _started: &StartedNode) -> Vec<Arc<dyn QueueRules>> {
+    Vec::new()
 }
 
 /// Marks new drives with the cluster's format level. The drive probes retry any that fail or hang.
@@ -696,13 +704,15 @@ impl BackgroundTasks {
 
     async fn stop(mut self, started: &StartedNode) {
         self.tasks.shutdown().await;
+        started.store.queue().flush().await;
         let used = self.keyring.watch_used_keys().borrow().clone();
         flush_bootstrap_files(&started.topology, &started.cluster_state, used).await;
         self.maintenance.stop().await;
     }
 }
 
-/// Starts healing, scrubbing and upload expiry, and spawns the lifecycle scanner on `tasks`.
+/// Starts healing, scrubbing and upload expiry, and spawns the durable queue and the lifecycle
+/// scanner on `tasks`.
 fn start_maintenance(
     config: &Config,
     rate_limits: &MaintenanceConfigWatch,
@@ -719,6 +729,7 @@ fn start_maintenance(
         config.lifecycle_day,
         Box::new(move |bucket, change| sinks.audit.record_expiry(bucket, change)),
     );
+    tasks.spawn(started.store.queue().run());
     tasks.spawn(scanner.run());
     Maintenance::start_with_environment(Arc::clone(&started.store), rate_limits.clone(), conditions)
 }

@@ -1,6 +1,7 @@
 //! Commits a record: sends it to every drive of the set and acknowledges it once W drives have it.
 //! A commit is never abandoned while its lease lasts (commit rule 4, one commit at a time).
 
+pub(crate) mod enqueue;
 pub(crate) mod recovery;
 pub(crate) mod reencode;
 mod responses;
@@ -22,6 +23,7 @@ use quorum::{
 use tokio::time::{Instant, timeout};
 use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId, WriteSet};
 
+use crate::commit::enqueue::{CommitEntries, EntrySource};
 use crate::commit::reencode::{needs_reencoding, reencode};
 use crate::commit::responses::{IndexedResponse, PendingResponses};
 use crate::commit::rewrite::{first_extent, rebuild_shard_files};
@@ -67,11 +69,23 @@ impl ErasureSet {
     /// This is the last step of every visible change. The record gets the lease's next sequence
     /// number, unless it already has one from this lease. A `created_seq` of zero means that the
     /// record creates a new version, and a version ID of zero that it takes its `created_seq`.
-    pub(crate) async fn commit(
+    pub(crate) fn commit(
+        self: &Arc<Self>,
+        guard: KeyGuard,
+        lease: Lease,
+        payload: CommitPayload,
+    ) -> impl Future<Output = Result<RecordHeader, Error>> {
+        self.commit_with_entries(guard, lease, payload, EntrySource::Nothing)
+    }
+
+    /// Like [`Self::commit`], with the queue entries from `source`. Every change that clients can
+    /// observe must be committed with an [`EntrySource::Change`].
+    pub(crate) async fn commit_with_entries(
         self: &Arc<Self>,
         guard: KeyGuard,
         lease: Lease,
         mut payload: CommitPayload,
+        source: EntrySource<'_>,
     ) -> Result<RecordHeader, Error> {
         self.check_format_level(&payload.record)?;
         let mut header = payload.record.header;
@@ -95,9 +109,19 @@ impl ErasureSet {
             attach_mac(version_mac, record);
         }
         let was_unrepaired = self.unhealed.is_unrepaired(&payload.record_key);
-        CommitHandle(Some(PendingCommit::send(self, Some(guard), lease, payload)))
-            .wait_for_quorum()
-            .await?;
+        let record_key = Arc::clone(&payload.record_key);
+        // The sequence number of a refused change must not hold back the watermarks.
+        let withdraw = |_: &Error| {
+            self.leaseholder
+                .mark_fully_replicated(lease.fence.slot, header.seq)
+        };
+        let entries = self.prepare_entries(&record_key, &header, source);
+        let entries = entries.inspect_err(withdraw)?;
+        let pending = PendingCommit::send(self, Some(guard), lease, payload, entries);
+        CommitHandle(Some(pending)).wait_for_quorum().await?;
+        if let EntrySource::Change(source) = source {
+            self.report_committed(&record_key, &header, source);
+        }
         if was_unrepaired {
             self.counters.count_damage_change();
         }
@@ -161,6 +185,8 @@ struct PendingCommit {
     lease: Lease,
     payload: CommitPayload,
     tally: CommitTally,
+    /// Empty once the commit is decided.
+    entries: CommitEntries,
     responses: PendingResponses<CommitAck>,
     failed: Vec<usize>,
     /// The drives that failed the previous attempt; `None` during the first.
@@ -188,7 +214,7 @@ pub(crate) async fn replicate_record(
     lease: Lease,
     payload: CommitPayload,
 ) -> u64 {
-    let mut pending = PendingCommit::send(set, None, lease, payload);
+    let mut pending = PendingCommit::send(set, None, lease, payload, CommitEntries::default());
     pending.drain_responses().await;
     u64::try_from(pending.tally.acknowledged().len()).unwrap_or(0)
 }
@@ -234,12 +260,14 @@ impl PendingCommit {
         guard: Option<KeyGuard>,
         lease: Lease,
         payload: CommitPayload,
+        entries: CommitEntries,
     ) -> Self {
         let mut pending = Self {
             tally: CommitTally::new(&payload.record.header, set.len()),
             set: Arc::clone(set),
             lease,
             payload,
+            entries,
             responses: PendingResponses::new(),
             failed: Vec::new(),
             failed_before: None,
@@ -265,6 +293,7 @@ impl PendingCommit {
             record_key: Arc::clone(&self.payload.record_key),
             record: Arc::clone(&self.payload.record),
             inline: self.payload.inline.get(drive_index).cloned().flatten(),
+            queued: self.entries.entries.clone(),
         });
         self.responses.push(drive_index, reply);
     }
@@ -380,6 +409,9 @@ impl PendingCommit {
         if !self.decided {
             self.decided = true;
             let slot = self.lease.fence.slot;
+            // First, because a repair removes the entries of a committed record unless they are
+            // pending.
+            std::mem::take(&mut self.entries).publish(&self.set, self.lease, &self.replaced);
             self.set
                 .leaseholder
                 .mark_committed(slot, self.payload.record.header.seq);
@@ -524,6 +556,7 @@ impl PendingCommit {
         Arc::make_mut(&mut payload.record).header = RecordHeader { seq, ..header };
         self.replaced.push(self.payload.record.header.seq);
         self.payload = payload;
+        self.entries.set_seq(seq);
         self.restart(self.lease);
         true
     }

@@ -177,6 +177,18 @@ pub enum Cause {
     /// The clocks of a majority of nodes are needed to decide whether a retention has expired.
     #[error("too few nodes are online to confirm that the version's retention has expired")]
     ClockNotConfirmed,
+    /// The backlog of a target that must receive the change is full. It was not sequenced.
+    #[error(
+        "the event queue of a notification target is full: make the target reachable, or purge \
+         its backlog"
+    )]
+    QueueFull,
+    /// The queue entries of the change exceed the size limit. It was not sequenced.
+    #[error("the events of this change are too large: reduce its metadata or the bucket's rules")]
+    QueueEntryTooLarge,
+    /// Some slots had no leaseholder that had loaded their queue entries.
+    #[error("part of the event queue is unreachable: retry when all nodes and drives are online")]
+    QueueNotLoaded,
 }
 
 impl From<NameError> for Error {

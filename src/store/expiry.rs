@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::multipart::SetUploads;
 use crate::object::get::live_versions;
 use crate::protocol::preconditions::Preconditions;
+use crate::protocol::queue::{ChangeOrigin, EventContext};
 use crate::protocol::write::{DeleteParams, Versioning};
 use crate::record::location::{KeyLocation, UploadLocation};
 use crate::record::metadata::ObjectMetadata;
@@ -185,6 +186,11 @@ impl ErasureSet {
                 preconditions: Preconditions::Unconditional,
                 now: clock.now,
                 bypass_governance: false,
+                context: Some(EventContext {
+                    origin: ChangeOrigin::Lifecycle,
+                    time: Some(clock.now),
+                    ..EventContext::default()
+                }),
             };
             match self
                 .delete_locked(loc, guard.clone(), Some(lease), &delete)

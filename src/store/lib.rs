@@ -25,9 +25,11 @@
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Migrator`], [`Expirer`]; routing |
+//! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Migrator`], [`Expirer`], [`Queue`]; routing |
 //! | `migration` | Ownership and relocation of a key that has two sets |
 //! | `heal` | Repair of a key, heal scans and damage resolution |
+//! | `queue` | Loading, delivery, repair and relocation of queue entries |
+//! | `pools` | The pool of each slot, and the sets of each pool |
 //! | `expiry` | Lifecycle rules, applied to one key |
 //! | `metadata_update` | Tag, lock and envelope changes of versions and uploads |
 //! | `multipart` | Uploads and their parts within a set |
@@ -35,7 +37,7 @@
 //! | `object` | Lookup, put, delete, object lock and foreign versions within a set |
 //! | `commit` | Quorum commits and recovery reads |
 //! | `shards` | Staging and reading of shards |
-//! | `set` | The drives, leases, locks and queues of an erasure set |
+//! | `set` | The drives, leases, locks and queues of an erasure set; the queue backlog |
 //! | `counters` | Metrics |
 //! | `protocol` | Parameters, results and forwarded messages |
 //! | `record`, `encoding` | Record metadata and location; erasure coding and digests |
@@ -51,6 +53,7 @@
 //! - A commit that has started continues even if its client disconnects.
 //! - Drives reject requests from earlier leaseholders.
 //! - No operation removes a version that object lock protects, or weakens its retention.
+//! - The queue entries of a change are committed atomically with its record.
 //!
 //! # Examples
 //!
@@ -77,7 +80,9 @@ mod metadata_update;
 mod migration;
 mod multipart;
 mod object;
+mod pools;
 mod protocol;
+mod queue;
 mod record;
 mod set;
 mod shards;
@@ -90,11 +95,16 @@ pub use heal::scan::{HealScan, ScanStats};
 pub use list::versions::{ListedVersion, VersionsPage, VersionsRequest};
 pub use list::{ListItem, ListPage, ListRequest};
 pub use multipart::Upload;
+pub use pools::SlotPool;
 pub use protocol::foreign::{ForeignMetadata, ForeignRemoval, ForeignVersion};
 pub use protocol::heal::{
     DamageKind, DamagedVersion, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
 };
 pub use protocol::preconditions::{EtagPattern, Preconditions};
+pub use protocol::queue::{
+    BacklogLimit, Change, ChangeKind, ChangeOrigin, DeliveryLimits, DeliveryOutcome, EventContext,
+    NewEntry, QueueConsumer, QueueRules, QueuedEntry, TargetId, TargetStats, WhenFull,
+};
 pub use protocol::transport::{ForwardError, ForwardFuture, ForwardTransport, NoPeers};
 pub use protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, NewUpload, Part, PutOutput, PutParams,
@@ -118,4 +128,4 @@ pub use store::healer::Healer;
 pub use store::migrator::{MigrationPassStats, Migrator};
 pub use store::multipart::Multipart;
 pub use store::multipart::listing::{ListedUpload, UploadsPage, UploadsRequest};
-pub use store::pools::SlotPool;
+pub use store::queue::Queue;

@@ -4,15 +4,17 @@
 use std::sync::Arc;
 
 use drive::KeySpace;
-use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId};
+use types::{DataLocation, ObjectLock, RecordHeader, RecordKind, SequenceNumber, VersionId};
 
 use crate::commit::CommitPayload;
+use crate::commit::enqueue::{ChangeSource, EntrySource};
 use crate::commit::recovery::{RecoveredKey, WaitFor};
 use crate::commit::reencode::{needs_reencoding, reencode_in_place};
 use crate::commit::rewrite::{check_extents_readable, reusing_files};
 use crate::error::Error;
 use crate::multipart::SetUploads;
 use crate::object::get::not_found_error;
+use crate::protocol::queue::{ChangeKind, EventContext};
 use crate::protocol::write::MetadataUpdate;
 use crate::record::location::{KeyLocation, UploadLocation};
 use crate::record::metadata::ObjectMetadata;
@@ -26,6 +28,7 @@ impl ErasureSet {
         loc: &KeyLocation,
         version: Option<VersionId>,
         update: &MetadataUpdate,
+        context: Option<&EventContext>,
     ) -> Result<VersionId, Error> {
         let guard = self.leaseholder.lock(&loc.record_key).await?;
         if loc.record_key.space() == KeySpace::Uploads {
@@ -71,6 +74,7 @@ impl ErasureSet {
         let record = Arc::make_mut(&mut payload.record);
         let mut metadata = ObjectMetadata::decode(&record.metadata)?;
         self.check_lock_update(loc, metadata.lock, update)?;
+        let before = (metadata.tags.clone(), metadata.lock);
         update.apply(&mut metadata)?;
         self.record_change_time(&header, update, &mut metadata.changed);
         if let MetadataUpdate::Foreign(foreign) = update
@@ -79,7 +83,9 @@ impl ErasureSet {
             return Ok(header.version);
         }
         record.metadata = metadata.encode();
-        self.commit(guard, lease, payload).await?;
+        let source = entry_source(update, &before, &metadata, context);
+        self.commit_with_entries(guard, lease, payload, source)
+            .await?;
         Ok(header.version)
     }
 
@@ -110,4 +116,34 @@ impl ErasureSet {
         };
         Ok(payload)
     }
+}
+
+/// Describes an update to the queue's rules, given the earlier tags and lock and the new metadata.
+/// An update that clients cannot observe gets no entries.
+fn entry_source<'a>(
+    update: &MetadataUpdate,
+    (tags, lock): &(Vec<(String, String)>, ObjectLock),
+    metadata: &'a ObjectMetadata,
+    context: Option<&'a EventContext>,
+) -> EntrySource<'a> {
+    let (kind, foreign) = match update {
+        MetadataUpdate::Tags(_) => (ChangeKind::TagsChanged, None),
+        MetadataUpdate::Retention(_) => (ChangeKind::RetentionChanged, None),
+        MetadataUpdate::LegalHold(_) => (ChangeKind::LegalHoldChanged, None),
+        MetadataUpdate::Foreign(foreign) if *tags != metadata.tags || *lock == metadata.lock => {
+            (ChangeKind::TagsChanged, Some(foreign.origin))
+        }
+        MetadataUpdate::Foreign(foreign) if lock.retention != metadata.lock.retention => {
+            (ChangeKind::RetentionChanged, Some(foreign.origin))
+        }
+        MetadataUpdate::Foreign(foreign) => (ChangeKind::LegalHoldChanged, Some(foreign.origin)),
+        MetadataUpdate::Envelope { .. } => return EntrySource::Nothing,
+    };
+    EntrySource::Change(ChangeSource {
+        kind,
+        metadata: Some(metadata),
+        removed: None,
+        context,
+        foreign,
+    })
 }

@@ -547,6 +547,7 @@ impl<'a> SetUploads<'a> {
             class: upload.header.class,
             now: params.now,
             metadata: &metadata,
+            context: params.context.as_ref(),
         };
         let content = StagedData {
             data_location: DataLocation::Parts,

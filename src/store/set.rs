@@ -2,6 +2,7 @@
 //!
 //! The submodules query the drives, and track leases, key locks, slow drives and the keys to heal.
 
+pub(crate) mod backlog;
 pub(crate) mod bucket_state;
 pub(crate) mod fences;
 pub(crate) mod file_check;
@@ -48,6 +49,7 @@ use crate::protocol::transport::ForwardTransport;
 use crate::record::data_ids::DataIdGenerator;
 use crate::record::location::SlotMask;
 use crate::record::strip_substitute;
+use crate::set::backlog::Backlog;
 use crate::set::bucket_state::{BucketStateSource, ClusterClock};
 use crate::set::file_check::FullFileCheck;
 use crate::set::heal_queue::HealQueue;
@@ -112,6 +114,8 @@ pub(crate) struct ErasureSet {
     pub(crate) md5: Arc<Md5Pool>,
     pub(crate) data_ids: DataIdGenerator,
     pub(crate) heal_queue: HealQueue,
+    /// The pending queue entries, which all sets share.
+    pub(crate) backlog: Arc<Backlog>,
     pub(crate) under_replicated: UnderReplicated,
     pub(crate) unhealed: UnhealedKeys,
     /// When each key first failed to move to another pool because of damage.
@@ -147,6 +151,7 @@ pub(crate) struct ErasureSet {
 
 /// Resources that all sets of a store share.
 pub(crate) struct SharedResources {
+    pub(crate) backlog: Arc<Backlog>,
     pub(crate) download_budget: BufferBudget,
     pub(crate) buffers: UploadPool,
     pub(crate) md5: Arc<Md5Pool>,
@@ -226,6 +231,7 @@ impl ErasureSet {
             counters: Arc::clone(&shared.counters),
             data_ids: DataIdGenerator::default(),
             heal_queue: HealQueue::default(),
+            backlog: Arc::clone(&shared.backlog),
             under_replicated: UnderReplicated::default(),
             unhealed: UnhealedKeys::default(),
             unmovable_since: parking_lot::Mutex::default(),

@@ -9,11 +9,12 @@ pub(crate) mod forward;
 pub(crate) mod healer;
 pub(crate) mod migrator;
 pub(crate) mod multipart;
-pub(crate) mod pools;
+pub(crate) mod queue;
 mod routing;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crypto::{Envelope, VersionMac};
@@ -30,14 +31,17 @@ use crate::error::{Error, WriteError};
 use crate::heal::coverage::ScanCoverage;
 use crate::list::versions::{VersionsPage, VersionsRequest, list_versions};
 use crate::list::{ListPage, ListRequest, list};
+use crate::pools::{Pools, SlotPool};
 use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::foreign::ForeignMetadata;
 use crate::protocol::messages::{ForwardedResponse, KeyOp, StagedVersion};
 use crate::protocol::preconditions::Preconditions;
+use crate::protocol::queue::EventContext;
 use crate::protocol::transport::ForwardTransport;
 use crate::protocol::write::{
     DeleteOutput, DeleteParams, MetadataUpdate, PutOutput, PutParams, RetentionChange, WriteParams,
 };
+use crate::queue::DurableQueue;
 use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
 use crate::set::bucket_state::{BucketStateSource, ClusterClock};
@@ -52,14 +56,15 @@ use crate::store::expirer::Expirer;
 use crate::store::healer::Healer;
 use crate::store::migrator::Migrator;
 use crate::store::multipart::Multipart;
-use crate::store::pools::{Pools, SlotPool};
+use crate::store::queue::Queue;
 
 /// The object store of a node.
 pub struct Store {
     pub(crate) deployment: DeploymentId,
     /// All erasure sets, grouped by pool.
     pub(crate) sets: Vec<Arc<ErasureSet>>,
-    pub(crate) pools: Pools,
+    pub(crate) pools: Arc<Pools>,
+    pub(crate) queue: Arc<DurableQueue>,
     /// Serialises changes to a key with its migration to another pool.
     pub(crate) migration_locks: KeyLocks,
     pub(crate) active_writes: Arc<ActiveWrites>,
@@ -98,6 +103,7 @@ impl Store {
         // The upload pool follows the memory limit of the process.
         let download_mib = usize::try_from((buffers.capacity() / 2) >> 20).unwrap_or(0);
         let shared = SharedResources {
+            backlog: Arc::default(),
             download_budget: BufferBudget::new(download_mib),
             buffers,
             md5: Arc::new(Md5Pool::new()),
@@ -124,9 +130,11 @@ impl Store {
             set
         };
         let sets: Vec<_> = sets.into_iter().enumerate().map(start).collect();
+        let pools = Arc::new(Pools::new(&sets));
         Self {
             deployment,
-            pools: Pools::new(&sets),
+            queue: Arc::new(DurableQueue::new(&sets, &pools, shared.backlog)),
+            pools,
             migration_locks: KeyLocks::new(),
             sets,
             active_writes: Arc::default(),
@@ -173,14 +181,18 @@ impl Store {
     /// A grant is ignored unless it is newer than all known grants of the slot, so replaying the
     /// leases in the cluster state is safe.
     pub fn grant(&self, slot: Slot, epoch: Epoch) {
+        let backlog = &self.queue.backlog;
+        backlog.state.lock().begin_epoch(slot, epoch);
         for set in &self.sets {
             set.leaseholder.grant(slot, epoch);
         }
+        backlog.grants.fetch_add(1, Ordering::Release);
     }
 
     /// Records that another process was granted the slot at `epoch`, and releases any older local
     /// lease.
     pub fn observe_remote_grant(&self, slot: Slot, epoch: Epoch) {
+        self.queue.backlog.state.lock().begin_epoch(slot, epoch);
         for set in &self.sets {
             set.leaseholder.observe_remote_grant(slot, epoch);
         }
@@ -199,6 +211,11 @@ impl Store {
     /// Returns the handle for lifecycle rules.
     pub fn expirer(&self) -> Expirer<'_> {
         Expirer { store: self }
+    }
+
+    /// Returns the handle for the durable queue.
+    pub fn queue(&self) -> Queue<'_> {
+        Queue { store: self }
     }
 
     /// Returns the handle for migration between pools.
@@ -322,6 +339,7 @@ impl Store {
             class: put.class,
             now: body.finished_at().unwrap_or(put.now),
             metadata: &metadata,
+            context: put.context.as_ref(),
         };
         if let Some(_permit) = self.try_local_write(set, loc.slot) {
             let result = set.commit_version(&loc, &change, &content).await;
@@ -378,7 +396,7 @@ impl Store {
                 }
             }
             match self
-                .dispatch(set, &loc, KeyOp::Delete(delete.clone()))
+                .dispatch(set, &loc, KeyOp::Delete(Box::new(delete.clone())))
                 .await?
             {
                 ForwardedResponse::Deleted(deleted) => Ok(deleted),
@@ -398,9 +416,10 @@ impl Store {
         key: &'a ObjectKey,
         version: Option<VersionId>,
         tags: Vec<(String, String)>,
+        context: Option<EventContext>,
     ) -> BoxFuture<'a, Result<VersionId, Error>> {
         Box::pin(async move {
-            self.update_metadata(bucket, key, version, MetadataUpdate::Tags(tags))
+            self.update_metadata(bucket, key, version, MetadataUpdate::Tags(tags), context)
                 .await
         })
     }
@@ -417,8 +436,10 @@ impl Store {
         key: &'a ObjectKey,
         version: Option<VersionId>,
         change: RetentionChange,
+        context: Option<EventContext>,
     ) -> BoxFuture<'a, Result<VersionId, Error>> {
-        Box::pin(self.update_metadata(bucket, key, version, MetadataUpdate::Retention(change)))
+        let update = MetadataUpdate::Retention(change);
+        Box::pin(self.update_metadata(bucket, key, version, update, context))
     }
 
     /// Places or lifts a legal hold on `version`, or on the current version, and returns its
@@ -433,8 +454,10 @@ impl Store {
         key: &'a ObjectKey,
         version: Option<VersionId>,
         is_on: bool,
+        context: Option<EventContext>,
     ) -> BoxFuture<'a, Result<VersionId, Error>> {
-        Box::pin(self.update_metadata(bucket, key, version, MetadataUpdate::LegalHold(is_on)))
+        let update = MetadataUpdate::LegalHold(is_on);
+        Box::pin(self.update_metadata(bucket, key, version, update, context))
     }
 
     /// Merges the tags and the lock that a version has in another deployment. For each value, the
@@ -450,9 +473,10 @@ impl Store {
         key: &'a ObjectKey,
         version: VersionId,
         foreign: ForeignMetadata,
+        context: Option<EventContext>,
     ) -> BoxFuture<'a, Result<VersionId, Error>> {
         let update = MetadataUpdate::Foreign(Box::new(foreign));
-        Box::pin(self.update_metadata(bucket, key, Some(version), update))
+        Box::pin(self.update_metadata(bucket, key, Some(version), update, context))
     }
 
     /// Replaces the envelope of a version without rewriting its data.
@@ -474,6 +498,7 @@ impl Store {
                 key,
                 Some(version),
                 MetadataUpdate::envelope(old, new),
+                None,
             )
             .await
             .map(drop)
@@ -486,16 +511,23 @@ impl Store {
         key: &ObjectKey,
         version: Option<VersionId>,
         update: MetadataUpdate,
+        context: Option<EventContext>,
     ) -> Result<VersionId, Error> {
         let (loc, set) = self.locate_object(bucket, key).await?;
         if let Some(_permit) = self.try_local_write(set, loc.slot) {
-            let result = set.update_metadata(&loc, version, &update).await;
+            let result = set
+                .update_metadata(&loc, version, &update, context.as_ref())
+                .await;
             if set.is_final_result(loc.slot, &result) {
                 return result;
             }
         }
         match self
-            .dispatch(set, &loc, KeyOp::UpdateMetadata(version, update))
+            .dispatch(
+                set,
+                &loc,
+                KeyOp::UpdateMetadata(version, update, context.map(Box::new)),
+            )
             .await?
         {
             ForwardedResponse::Version(version) => Ok(version),

@@ -70,7 +70,7 @@ pub(super) enum LogSpace {
 pub(super) enum Change {
     /// Inserts a record.
     Put([u8; VALUE_LEN], Option<Arc<Record>>),
-    /// Inserts a metadata KV or file generation entry.
+    /// Inserts a metadata KV, file generation or queue entry.
     Raw(Vec<u8>),
     /// Deletes an entry.
     Remove,
@@ -406,6 +406,10 @@ impl Committer {
             }
             Job::Discard(discard, reply_tx) => {
                 let result = self.prepare_discard(&discard, space);
+                self.add_waiter(reply_tx, result);
+            }
+            Job::WriteQueue(write, reply_tx) => {
+                let result = self.prepare_queue_write(&write, space);
                 self.add_waiter(reply_tx, result);
             }
             Job::Move(moves, reply_tx) => {

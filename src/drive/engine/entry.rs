@@ -15,6 +15,7 @@ const DROP: u8 = 5;
 const META: u8 = 6;
 const REBUILD_STATE: u8 = 7;
 const FILE: u8 = 8;
+const QUEUE: u8 = 9;
 
 /// Maximum length of a metadata KV key in bytes.
 pub(super) const MAX_META_KEY_LEN: usize = 64;
@@ -94,6 +95,15 @@ pub(super) fn put_meta(out: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) {
     end_entry(out, offset);
 }
 
+/// Appends encrypted insertions and removals of queue entries.
+pub(super) fn put_queue(out: &mut Vec<u8>, changes: &[u8]) {
+    let offset = out.len();
+    begin_entry(out, QUEUE);
+    out.extend_from_slice(&len32(changes.len()).to_le_bytes());
+    out.extend_from_slice(changes);
+    end_entry(out, offset);
+}
+
 /// Appends the current generation of a shard file, or its removal if `generation` is `None`.
 pub(super) fn put_file(out: &mut Vec<u8>, data: DataId, generation: Option<u32>) {
     let offset = out.len();
@@ -168,6 +178,8 @@ pub(super) enum Entry<'b> {
     RebuildState(RebuildState),
     /// The current generation of a shard file, or `None` if the file was removed.
     File(DataId, Option<u32>),
+    /// Encrypted insertions and removals of queue entries.
+    Queue(&'b [u8]),
 }
 
 /// Decodes the first entry and returns it with the remaining bytes, or `None` if it is malformed.
@@ -210,6 +222,11 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(Entry<'_>, &[u8])> {
             let data = DataId::from_bytes(fields.array()?);
             let generation = fields.u32()?;
             Entry::File(data, (generation != u32::MAX).then_some(generation))
+        }
+        QUEUE => {
+            let mut fields = FieldReader(entry.get(8..)?);
+            let len = fields.len()?;
+            Entry::Queue(fields.bytes(len)?)
         }
         _ => return None,
     };
@@ -262,6 +279,7 @@ mod tests {
         let data = DataId::from_bytes([6; 16]);
         put_file(&mut bytes, data, Some(3));
         put_file(&mut bytes, data, None);
+        put_queue(&mut bytes, b"changes");
         let mut rest = &bytes[..];
         let mut found = Vec::new();
         while let Some((entry, after)) = decode(rest) {
@@ -292,6 +310,7 @@ mod tests {
             Entry::RebuildState(RebuildState::Rebuilding),
             Entry::File(data, Some(3)),
             Entry::File(data, None),
+            Entry::Queue(b"changes"),
         ];
         assert_eq!(found, expected);
     }

@@ -37,6 +37,10 @@ pub fn log_batch(input: &[u8]) -> Option<()> {
             Entry::Meta { key, value } => entry::put_meta(&mut out, key, value),
             Entry::RebuildState(rebuild_state) => entry::put_rebuild_state(&mut out, rebuild_state),
             Entry::File(data, generation) => entry::put_file(&mut out, data, generation),
+            Entry::Queue(changes) => {
+                super::queue_entries::decode_changes(changes, |_, _| {});
+                entry::put_queue(&mut out, changes);
+            }
         }
         assert_eq!(entry::decode(&out), Some((parsed, &[][..])));
     }

@@ -1,9 +1,11 @@
-//! Index keys and values of the metadata KV, shard file generations and usage counters.
+//! Index keys and values of the metadata KV, shard file generations, usage counters and queue
+//! entries.
 
 use types::DataId;
 
 use super::bytes::FieldReader;
 use super::index_value::META_TAG;
+use crate::queue_entry::QueueEntryId;
 use crate::usage::UsageCounters;
 
 /// The lower bound of record keys. Smaller keys use the reserved bucket ID 0.
@@ -18,6 +20,11 @@ pub(super) const USAGE_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 10];
 const USAGE_TAG: u8 = 0x12;
 /// First byte of the stamp that validates the usage counters.
 pub(super) const STAMP_TAG: u8 = 0x13;
+/// Bucket ID 0, followed by the key space of queue entries.
+pub(super) const QUEUE_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 11];
+/// The number of leading bytes that the index keys of one change's queue entries share.
+pub(super) const CHANGE_KEY_LEN: usize = QUEUE_PREFIX.len() + 26;
+const QUEUE_TAG: u8 = 0x14;
 
 /// Converts a metadata KV key or key prefix to its index form.
 pub(super) fn meta_key(name: &[u8]) -> Vec<u8> {
@@ -80,4 +87,24 @@ pub(super) fn parse_usage(value: &[u8]) -> UsageCounters {
         *field = fields.u64().unwrap_or(0);
     }
     counters
+}
+
+/// Returns the index key of a queue entry.
+pub(super) fn queue_key(id: QueueEntryId) -> [u8; QUEUE_PREFIX.len() + QueueEntryId::LEN] {
+    let mut key = [0; QUEUE_PREFIX.len() + QueueEntryId::LEN];
+    let (prefix, encoded) = key.split_at_mut(QUEUE_PREFIX.len());
+    prefix.copy_from_slice(&QUEUE_PREFIX);
+    encoded.copy_from_slice(&id.to_bytes());
+    key
+}
+
+/// Encodes the body of a queue entry for the index.
+pub(super) fn queue_value(body: &[u8]) -> Vec<u8> {
+    [&[QUEUE_TAG], body].concat()
+}
+
+/// The inverse of [`queue_key`] and [`queue_value`].
+pub(super) fn parse_queue<'v>(key: &[u8], value: &'v [u8]) -> Option<(QueueEntryId, &'v [u8])> {
+    let id = QueueEntryId::from_bytes(key.strip_prefix(&QUEUE_PREFIX)?)?;
+    Some((id, value.strip_prefix(&[QUEUE_TAG])?))
 }

@@ -35,6 +35,7 @@ use crate::api::{
 use crate::files::{StagingQueue, Workers};
 use crate::format_level::FormatLevel;
 use crate::heal_watermarks::HealWatermarks;
+use crate::queue_entry::{QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite};
 use crate::record_key::RecordKey;
 use crate::usage::DriveUsage;
 
@@ -709,6 +710,35 @@ impl Drive for LocalDrive {
 
     fn discard(&self, discard: Discard) -> DriveFuture<()> {
         self.submit_write(|reply_tx| Job::Discard(Box::new(discard), reply_tx))
+    }
+
+    fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
+        self.submit_write(|reply_tx| Job::WriteQueue(Box::new(write), reply_tx))
+    }
+
+    fn scan_queue(&self, scan: QueueScan) -> DriveFuture<QueuePage> {
+        if let Err(error) = self.shared.health.check() {
+            return ready_error(error);
+        }
+        let higher = scan.fences.iter().copied();
+        let higher = higher.filter(|fence| fence.epoch > self.shared.fence(fence.slot));
+        let raise = |fence| self.submit_write(|reply_tx| Job::RaiseFence(fence, reply_tx));
+        let raised: Vec<_> = higher.map(raise).collect();
+        let (reader, max_deletions) = (self.reader(), self.limits.max_deletions);
+        Box::pin(async move {
+            for raised in raised {
+                match raised.await {
+                    Ok(()) | Err(Error::Fenced { .. }) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            let read = move |shared: &EngineState| shared.scan_queue(&scan, max_deletions);
+            reader.submit(read).await
+        })
+    }
+
+    fn read_queue(&self, read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
+        self.submit_read(move |shared| shared.read_queue(read))
     }
 
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {

@@ -36,6 +36,7 @@ mod parity;
 mod pins;
 mod prepare;
 mod queue;
+mod queue_entries;
 mod read;
 #[cfg(test)]
 mod reclaim_tests;

@@ -22,6 +22,7 @@ use super::log_record::{EncryptedRecord, FreedSpace};
 use super::manifest::{LoadedManifest, Manifest, ManifestStore};
 use super::options::{DamagePolicy, Options};
 use super::pins::FilePins;
+use super::queue_entries::decode_changes;
 use super::replay::{ReplayOutcome, replay};
 use super::reserve::SpaceReserve;
 use super::segment::{
@@ -450,6 +451,10 @@ impl RecoveryState {
                         None => None,
                     };
                     self.table.insert(&keys::meta_key(key), value.as_deref());
+                }
+                Entry::Queue(encrypted) => {
+                    let changes = self.log_keys.values.decrypt_with_mac(encrypted)?;
+                    decode_changes(&changes, |key, value| self.table.insert(key, value))?;
                 }
                 Entry::RebuildState(rebuild_state) => self.rebuild_state = rebuild_state,
                 Entry::File(data, generation) => {

@@ -14,6 +14,7 @@ use super::queue::MovedRecord;
 use super::shared::ReadExtent;
 use super::tree::{encode_descending, is_record_of};
 use crate::api::{Commit, Discard, Error, Fence, MetaWrite, NO_SHARD, Record, WatermarkUpdate};
+use crate::format_level::FormatLevel;
 use crate::index::ReadMode;
 use crate::record_key::{KeySpace, RecordKey};
 
@@ -86,6 +87,7 @@ impl Committer {
             record_key,
             record,
             inline,
+            queued,
         } = commit;
         if space < LogSpace::Low
             || space == LogSpace::Low && record.header.kind == RecordKind::Object
@@ -93,6 +95,9 @@ impl Committer {
             return Err(Error::Full);
         }
         self.shared.root.raise_level(record.format_level())?;
+        if !queued.is_empty() {
+            self.shared.root.raise_level(FormatLevel::DATA_SERVICES)?;
+        }
         let seq = record.header.seq;
         let hash = self.shared.run_keys.filter_hash(record_key.as_bytes());
         let is_newest = self
@@ -135,6 +140,7 @@ impl Committer {
         );
         self.pending.freed.extend(replaces);
         self.pending.commits += 1;
+        self.put_queue_changes(&queued, &[]);
         if may_supersede && (!is_newest || self.watermarks.covers(fence.slot, seq)) {
             self.prune_superseded(&record_key);
         }

@@ -9,9 +9,11 @@ use types::RecordKind;
 
 use super::entry::RebuildState;
 use super::index_value::LogLocation;
+use super::queue_entries;
 use super::segment::WritePurpose;
 use crate::api::{Commit, CommitAck, Discard, Error, Fence, MetaWrite};
 use crate::encryption::MAC_LEN;
+use crate::queue_entry::QueueWrite;
 use crate::record_key::RecordKey;
 
 /// Maximum size of the jobs in one batch, unless a single job is larger.
@@ -47,6 +49,8 @@ pub(super) enum Job {
     Meta(Vec<MetaWrite>, ReplySender<()>),
     /// Removes records.
     Discard(Box<Discard>, ReplySender<()>),
+    /// Inserts and removes entries of the durable queue.
+    WriteQueue(Box<QueueWrite>, ReplySender<()>),
     /// Copies records to the end of the log.
     Move(Vec<MovedRecord>, ReplySender<()>),
     /// Changes the drive's rebuild state.
@@ -80,7 +84,12 @@ impl Job {
                     &commit.record,
                     commit.inline.as_ref(),
                 );
-                FENCE_ENTRY_BYTES + record + 40 * (1 + commit.record.files.len())
+                let queued = queue_entries::max_encoded_len(&commit.queued, 0);
+                FENCE_ENTRY_BYTES + record + queued + 40 * (1 + commit.record.files.len())
+            }
+            Self::WriteQueue(write, _) => {
+                FENCE_ENTRY_BYTES
+                    + queue_entries::max_encoded_len(&write.insert, write.remove.len())
             }
             Self::Meta(writes, _) => {
                 let bytes = |write: &MetaWrite| {
@@ -127,6 +136,7 @@ impl Job {
             | Self::Meta(_, reply_tx)
             | Self::Discard(_, reply_tx) => !reply_tx.is_closed(),
             Self::Move(..)
+            | Self::WriteQueue(..)
             | Self::SetRebuildState(..)
             | Self::Sync(..)
             | Self::Freeze(_)
@@ -142,6 +152,7 @@ impl Job {
             Self::RaiseFence(_, reply_tx)
             | Self::Meta(_, reply_tx)
             | Self::Discard(_, reply_tx)
+            | Self::WriteQueue(_, reply_tx)
             | Self::Move(_, reply_tx)
             | Self::SetRebuildState(_, reply_tx)
             | Self::Sync(_, reply_tx)

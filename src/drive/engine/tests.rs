@@ -93,6 +93,7 @@ pub(super) fn commit(key: &str, sequence: u64, len: usize) -> Commit {
             metadata,
         }),
         inline: Some(Bytes::from(vec![sequence as u8; len])),
+        queued: Vec::new(),
     }
 }
 

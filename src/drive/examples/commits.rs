@@ -142,6 +142,7 @@ async fn put(drives: &[LocalDrive], sequence: u64) {
                 record_key: Arc::clone(&record_key),
                 record: Arc::clone(&record),
                 inline: Some(frame.clone()),
+                queued: Vec::new(),
             })
         })
         .collect();

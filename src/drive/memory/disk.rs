@@ -13,6 +13,7 @@ use crate::api::{
     VersionSelector, WatermarkUpdate, likely_result,
 };
 use crate::heal_watermarks::HealWatermarks;
+use crate::queue_entry::{QueueEntry, QueueEntryId, QueuePage, QueueRead, QueueScan, QueueWrite};
 use crate::record_key::RecordKey;
 
 /// Sorts a key's records by descending `created_seq`, then descending `seq`.
@@ -67,6 +68,7 @@ pub(super) struct Disk {
     /// Files that were listed in [`Discard::keep`].
     kept_files: BTreeSet<DataId>,
     meta: BTreeMap<Bytes, Bytes>,
+    pub(super) queue: BTreeMap<QueueEntryId, Bytes>,
     /// The watermarks as of the last batch.
     watermarks: Watermarks,
     peers: BTreeMap<u8, u64>,
@@ -116,7 +118,9 @@ impl Disk {
             record_key,
             record,
             inline,
+            queued,
         } = commit;
+        self.insert_queue_entries(queued);
         let stored = StoredRecord {
             record,
             inline,
@@ -294,6 +298,51 @@ impl Disk {
         self.kept_files.extend(discard.keep.iter().copied());
         self.finish_batch();
         Ok(())
+    }
+
+    pub(super) fn write_queue(&mut self, write: QueueWrite) -> Result<(), Error> {
+        if let Some(fence) = write.fence {
+            self.raise_fence(fence)?;
+        }
+        self.insert_queue_entries(write.insert);
+        for id in &write.remove {
+            self.queue.remove(id);
+        }
+        self.finish_batch();
+        Ok(())
+    }
+
+    fn insert_queue_entries(&mut self, entries: Vec<QueueEntry>) {
+        let entries = entries.into_iter().map(|entry| (entry.id, entry.body));
+        self.queue.extend(entries);
+    }
+
+    pub(super) fn scan_queue(&mut self, scan: &QueueScan) -> QueuePage {
+        let fences = scan.fences.iter();
+        let fenced = fences.filter(|fence| self.raise_fence(**fence).is_err());
+        let fenced = fenced.map(|fence| fence.slot).collect();
+        let marks = self.unsynced_watermarks.as_ref();
+        let marks = marks.unwrap_or(&self.watermarks);
+        let ids = self.queue.range(scan.start..).map(|(id, _)| *id);
+        let mut ids = ids.filter(|id| scan.fences.iter().any(|it| it.slot == id.change.slot));
+        let entries = ids.by_ref().take(scan.max_entries.max(1));
+        let entries = entries.map(|id| (id, marks.covers(id.change.slot, id.change.seq)));
+        QueuePage {
+            entries: entries.collect(),
+            fenced,
+            next: ids.next(),
+        }
+    }
+
+    pub(super) fn read_queue(&self, read: &QueueRead) -> Vec<QueueEntry> {
+        let changes: BTreeSet<_> = read.changes.iter().copied().collect();
+        let entries = changes.into_iter().flat_map(|change| {
+            let from = self.queue.range(QueueEntryId::first_of(change)..);
+            from.take_while(move |(id, _)| id.change == change)
+        });
+        let entries = entries.filter(|(id, _)| read.selects(id));
+        let entries = entries.map(|(&id, body)| (id, body.clone()));
+        entries.map(|(id, body)| QueueEntry { id, body }).collect()
     }
 
     pub(super) fn insert_staged(&mut self, data: DataId, bytes: Vec<u8>) {

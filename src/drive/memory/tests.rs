@@ -79,6 +79,7 @@ fn commit(drive: &MemoryDrive, sequence: u64, kind: RecordKind) -> DriveFuture<C
         record_key: test_key(),
         record,
         inline,
+        queued: Vec::new(),
     })
 }
 

@@ -170,6 +170,7 @@ impl Harness {
                 record_key,
                 record: builder.build(),
                 inline,
+                queued: Vec::new(),
             })
             .await
     }

@@ -205,6 +205,7 @@ async fn tombstones_are_collected_without_a_restart() {
         size: 0,
         class: StorageClass::Standard,
         now,
+        context: None,
     };
     let delete = DeleteParams {
         versioning: Versioning::Off,
@@ -212,6 +213,7 @@ async fn tombstones_are_collected_without_a_restart() {
         preconditions: Preconditions::Unconditional,
         now,
         bypass_governance: false,
+        context: None,
     };
     for number in 0..10_000 {
         let (key, mut body) = (ObjectKey::parse(&number.to_string()).unwrap(), Bytes::new());

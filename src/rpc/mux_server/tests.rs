@@ -79,6 +79,7 @@ fn valid_requests() -> [Op; 4] {
             record,
             inline: Some("frame".into()),
             watermarks: None,
+            queued: Vec::new(),
         })),
         Op::Records(proto::RecordsRequest {
             target,

@@ -151,9 +151,13 @@ async fn merge(
             .is_ok(),
     };
     let version = foreign.require_version()?;
-    let merged = handler
-        .store
-        .merge_metadata(bucket.id(), key, version, metadata);
+    let merged = handler.store.merge_metadata(
+        bucket.id(),
+        key,
+        version,
+        metadata,
+        Some(req.event_context()),
+    );
     merged
         .await
         .map(drop)

@@ -135,7 +135,7 @@ pub(crate) async fn put(
     handler.check_bucket_writable(&op.bucket, id)?;
     let update = match req.document {
         Some(EarlyDocument::LegalHold(is_on)) => {
-            store.set_legal_hold(id, &op.key, op.version, is_on)
+            store.set_legal_hold(id, &op.key, op.version, is_on, Some(req.event_context()))
         }
         Some(EarlyDocument::Retention(retention)) => {
             check_in_future(retention, req.now)?;
@@ -144,7 +144,7 @@ pub(crate) async fn put(
                 retention,
                 bypass_governance: may_bypass_governance(handler, req, target).await?,
             };
-            store.set_retention(id, &op.key, op.version, change)
+            store.set_retention(id, &op.key, op.version, change, Some(req.event_context()))
         }
         Some(EarlyDocument::Tags(_)) | None => return Err(ErrorCode::InternalError.into()),
     };

@@ -60,9 +60,13 @@ async fn set(
     let bucket = req.bucket(&op.bucket)?;
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
-    let update = handler
-        .store
-        .set_tags(bucket.id(), &op.key, op.version, tags);
+    let update = handler.store.set_tags(
+        bucket.id(),
+        &op.key,
+        op.version,
+        tags,
+        Some(req.event_context()),
+    );
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     match update.await {
         Ok(version) => Ok((version, versioned)),

@@ -113,6 +113,7 @@ async fn write(
         size: body.remaining,
         class: StorageClass::Standard,
         now: Timestamp::from_millis(clock_ms()),
+        context: None,
     };
     match store.put(bucket, key, &put, &mut body).await {
         Ok(_) => Ok(()),
@@ -250,6 +251,7 @@ async fn delete_objects(store: &Store, bucket: BucketId) -> Result<(), store::Er
         preconditions: Preconditions::Unconditional,
         now: Timestamp::from_millis(clock_ms()),
         bypass_governance: false,
+        context: None,
     };
     loop {
         let page = store.list(&list).await?;

@@ -14,7 +14,7 @@ use crate::health::SetHealth;
 use crate::metrics::page::{ListFormat, Page, Version, sample};
 use crate::metrics::process::ProcessStats;
 use crate::metrics::snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, Section};
-use crate::metrics::{bucket_requests, host, v1};
+use crate::metrics::{bucket_requests, host, queue, v1};
 
 /// Renders the response of a metrics endpoint.
 pub(crate) fn render(section: Section, metrics: &Metrics, snapshot: &MetricsSnapshot) -> String {
@@ -80,6 +80,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             certificate(page, snapshot);
             gossip(page, snapshot);
             lifecycle(page, &snapshot.lifecycle);
+            queue::write(page, &snapshot.queue);
             drives(page, snapshot);
             object_lock(page, snapshot);
             upload_memory(page, snapshot.upload_memory);

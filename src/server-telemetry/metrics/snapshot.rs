@@ -99,6 +99,8 @@ pub struct MetricsSnapshot {
     pub heal: HealSnapshot,
     /// What lifecycle rules have done on this node.
     pub lifecycle: store::LifecycleStats,
+    /// This node's part of the durable queue.
+    pub queue: Vec<store::TargetStats>,
     /// Statistics of each audit target.
     pub audit: Vec<OutboxStats>,
     /// Statistics of each log webhook.

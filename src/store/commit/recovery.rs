@@ -81,6 +81,8 @@ pub(crate) enum WaitFor {
     All,
     /// All drives, within a short timeout. For callers that have a fallback.
     AllWithTimeout,
+    /// All online drives and at least a read quorum, within the same timeout.
+    OnlineWithTimeout,
 }
 
 /// The timeout of [`WaitFor::AllWithTimeout`].
@@ -95,7 +97,7 @@ impl WaitFor {
         set: &ErasureSet,
         query: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        if self != Self::AllWithTimeout {
+        if matches!(self, Self::Quorum | Self::All) {
             return query.await;
         }
         let is_slow = (0..set.len()).any(|drive_index| set.stragglers.is_slow(drive_index));
@@ -122,6 +124,9 @@ pub(crate) async fn recover_key_presuming(
     let min_responses = match wait_for {
         WaitFor::Quorum => set.standard.read_quorum(),
         WaitFor::All | WaitFor::AllWithTimeout => set.len(),
+        WaitFor::OnlineWithTimeout => {
+            (set.len() - set.offline_count()).max(set.standard.read_quorum())
+        }
     };
     let mut selector = requested;
     // Records that are on enough drives to be completed, but have too few readable shards.

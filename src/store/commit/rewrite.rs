@@ -11,6 +11,7 @@ use quorum::{DriveMask, ShardHealth};
 use types::{DataLocation, RecordHeader, RecordKind, Slot, WriteSet};
 
 use crate::commit::CommitPayload;
+use crate::commit::enqueue::EntrySource;
 use crate::commit::reencode::{needs_reencoding, reencode_in_place};
 use crate::error::Error;
 use crate::protocol::heal::HealDepth;
@@ -44,9 +45,17 @@ pub(crate) async fn recommit(
         record_key: Arc::clone(record_key),
         slot,
     };
+    let entries = set.interrupted_entries(record_key, header, sources).await?;
+    let commit = |payload| {
+        set.commit_with_entries(
+            guard.clone(),
+            lease,
+            payload,
+            EntrySource::Carried(&entries),
+        )
+    };
     if needs_reencoding(set, header) {
-        let payload = reencode_in_place(set, &key_ref, header).await?;
-        set.commit(guard.clone(), lease, payload).await?;
+        commit(reencode_in_place(set, &key_ref, header).await?).await?;
         return Ok(());
     }
     if matches!(header.location, DataLocation::File | DataLocation::Parts) {
@@ -65,7 +74,7 @@ pub(crate) async fn recommit(
     } else {
         rebuild_payload(set, &key_ref, header, (sources, all), None).await?
     };
-    set.commit(guard.clone(), lease, payload).await?;
+    commit(payload).await?;
     Ok(())
 }
 

@@ -22,6 +22,7 @@ use crate::heal::scope::ScanScope;
 use crate::heal::{HealMode, heal};
 use crate::list::union_scan::{DriveContent, KeyReplicas, UnionScan};
 use crate::protocol::heal::{DriveCoverage, HealDepth, KeyHealReport, VerifiedDrive};
+use crate::queue::DurableQueue;
 use crate::record::location::{SlotMask, locate_record};
 use crate::set::fences::raise_fences;
 use crate::set::file_check::FileSampler;
@@ -91,6 +92,7 @@ pub struct HealScan {
     keys_visited: u64,
     verified_drives: Vec<VerifiedDrive>,
     coverage: Arc<ScanCoverage>,
+    queue: Arc<DurableQueue>,
     /// Whether no key or drive has been skipped so far.
     gapless: bool,
     /// The sets that must be scanned completely. The others cannot contain data.
@@ -109,7 +111,8 @@ struct SetProgress {
     queued: VecDeque<ParsedKey>,
     /// The keys with known damage that a partial scope has not returned so far.
     unvisited: BTreeSet<Box<[u8]>>,
-    /// The leases held when the scan started, each with the drives that acknowledged its fence.
+    /// The leases held when the scan started, each with the drives that acknowledged its fence and
+    /// have its queue entries.
     leases: Vec<(Lease, DriveMask)>,
     /// For each of those, the sequence up to which its writes were committed by then.
     committed: Vec<u64>,
@@ -126,6 +129,21 @@ struct SetProgress {
 }
 
 impl SetProgress {
+    /// Copies the pending queue entries to the drives that lack them. A rebuilding drive must not
+    /// vote without them.
+    async fn repair_queue(&mut self, set: &Arc<ErasureSet>, queue: &DurableQueue) {
+        let leases: Vec<Lease> = self.leases.iter().map(|(lease, _)| *lease).collect();
+        let report = queue.repair(set, &leases).await;
+        for (lease, raised) in &mut self.leases {
+            let slot = lease.fence.slot;
+            if !report.unfinished.contains(slot) {
+                *raised = raised.intersection(report.complete_drives);
+            } else if set.leaseholder.lease(slot) == Ok(*lease) {
+                *raised = DriveMask::NONE;
+            }
+        }
+    }
+
     /// Queues the parts with this prefix, which belong to `slot`.
     async fn queue_parts(&mut self, set: &Arc<ErasureSet>, prefix: Vec<u8>, slot: Slot) {
         let mut parts = UnionScan::with_prefix(set, prefix);
@@ -178,7 +196,7 @@ impl HealScan {
     pub(crate) fn new(
         deployment: DeploymentId,
         (sets, required_sets): (&[Arc<ErasureSet>], HashSet<usize>),
-        coverage: &Arc<ScanCoverage>,
+        (coverage, queue): (&Arc<ScanCoverage>, &Arc<DurableQueue>),
         depth: HealDepth,
         position: Option<&[u8]>,
     ) -> Self {
@@ -199,6 +217,7 @@ impl HealScan {
             keys_visited: 0,
             verified_drives: Vec::new(),
             coverage: Arc::clone(coverage),
+            queue: Arc::clone(queue),
             gapless: set == 0 && start_key.is_empty(),
             required_sets,
             start_key,
@@ -258,7 +277,11 @@ impl HealScan {
             };
             let mut progress = match self.progress.take() {
                 Some(progress) => progress,
-                None => self.start_set(&set).await,
+                None => {
+                    let mut progress = self.start_set(&set).await;
+                    progress.repair_queue(&set, &self.queue).await;
+                    progress
+                }
             };
             if self.depth == HealDepth::Shards {
                 // A scrub takes days, during which leases move.

@@ -276,6 +276,7 @@ impl KeyMigration {
                 class,
                 now: header.modified,
                 metadata: &part_metadata(extent.clone()),
+                context: None,
             };
             let commit = self.target.commit_version_locked(
                 &loc,

@@ -10,18 +10,20 @@ use types::{
     VersionId,
 };
 
+use crate::commit::enqueue::{ChangeSource, EntrySource};
 use crate::commit::recovery::{RecoveredKey, WaitFor, recover_key_presuming};
 use crate::commit::rewrite::shardless_payload;
 use crate::error::Error;
 use crate::object::foreign::{place_version, selector_of_id};
 use crate::object::lock::Removal;
 use crate::protocol::preconditions::Preconditions;
+use crate::protocol::queue::ChangeKind;
 use crate::protocol::write::{DeleteOutput, DeleteParams, Versioning};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
-use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{LEASE_LOST, Lease};
+use crate::set::{DriveResponses, ErasureSet};
 
 /// Returns whether `delete` removes the version that it selected, instead of hiding it.
 fn removes_version(delete: &DeleteParams, selected: &RecordHeader) -> bool {
@@ -105,10 +107,9 @@ impl ErasureSet {
             }
         };
         let was_marker = current.is_some_and(|current| current.kind == RecordKind::DeleteMarker);
-        let empty = ObjectMetadata::default();
-        let header = self
-            .commit_shardless(loc, guard, lease, header, &empty)
-            .await?;
+        let selected = current.as_ref().map(|it| (it, &recovered.responses));
+        let commit = self.commit_deletion(loc, (guard, lease), header, selected, delete);
+        let header = commit.await?;
         Ok(match header.kind {
             RecordKind::DeleteMarker => DeleteOutput {
                 version: Some(header.version),
@@ -171,6 +172,43 @@ impl ErasureSet {
             }
         }
         Ok((delete, recovered, confirmed))
+    }
+
+    /// Commits a delete marker, or the tombstone of the `selected` version, with its queue entries.
+    async fn commit_deletion(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        (guard, lease): (KeyGuard, Lease),
+        header: RecordHeader,
+        selected: Option<(&RecordHeader, &DriveResponses)>,
+        delete: &DeleteParams,
+    ) -> Result<RecordHeader, Error> {
+        let removed = selected.filter(|_| header.kind == RecordKind::Tombstone);
+        let mut metadata = None;
+        if let Some((removed, responses)) = removed
+            && !self.backlog.rules_for(loc.record_key.bucket()).is_empty()
+            && let Ok(record) = Box::pin(self.load_record(loc, removed, responses)).await
+        {
+            metadata = ObjectMetadata::decode(&record.metadata).ok().map(Box::new);
+        }
+        let change = |kind| ChangeSource {
+            kind,
+            metadata: metadata.as_deref(),
+            removed: removed.map(|(removed, _)| removed),
+            context: delete.context.as_ref(),
+            foreign: delete.preconditions.foreign_origin(),
+        };
+        let source = match (header.kind, removed) {
+            (RecordKind::DeleteMarker, _) => {
+                EntrySource::Change(change(ChangeKind::DeleteMarkerCreated))
+            }
+            (_, Some(_)) => EntrySource::Change(change(ChangeKind::VersionDeleted)),
+            (_, None) => EntrySource::Nothing,
+        };
+        let (empty, all) = (ObjectMetadata::default(), DriveMask::all(self.len()));
+        let payload = shardless_payload(self, &loc.record_key, header, &empty, all);
+        self.commit_with_entries(guard, lease, payload, source)
+            .await
     }
 
     /// Returns the version that a delete removes.

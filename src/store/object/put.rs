@@ -9,9 +9,11 @@ use quorum::{ProtocolRule, is_rule_disabled};
 use types::{DataId, DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId, WriteSet};
 
 use crate::commit::CommitPayload;
+use crate::commit::enqueue::{ChangeSource, EntrySource, QUEUE_FULL};
 use crate::error::Error;
 use crate::object::foreign::place_version;
 use crate::protocol::preconditions::Preconditions;
+use crate::protocol::queue::ChangeKind;
 use crate::protocol::write::{PutOutput, StagedData, Versioning, WriteParams};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
@@ -91,14 +93,43 @@ impl ErasureSet {
             true => self.leaseholder.lease(loc.slot)?,
             false => lease,
         };
-        content.may_commit.store(true, Ordering::Relaxed);
-        let header = self.commit(guard, lease, payload).await?;
+        let header = self
+            .commit_staged(guard, lease, payload, (&change, content))
+            .await?;
         Ok(PutOutput {
             version: header.version,
             etag: header.etag,
             seq: header.seq,
             checksums: change.metadata.checksums.clone(),
         })
+    }
+
+    /// Commits a version or part. Its shard files stay staged unless the queue refuses the write.
+    async fn commit_staged(
+        self: &Arc<Self>,
+        guard: KeyGuard,
+        lease: Lease,
+        payload: CommitPayload,
+        (change, content): (&WriteParams<'_>, &StagedData),
+    ) -> Result<RecordHeader, Error> {
+        let source = match payload.record_key.space() {
+            KeySpace::Objects => EntrySource::Change(ChangeSource {
+                kind: ChangeKind::Created,
+                metadata: Some(change.metadata),
+                removed: None,
+                context: change.context,
+                foreign: change.preconditions.foreign_origin(),
+            }),
+            KeySpace::Uploads | KeySpace::Parts => EntrySource::Nothing,
+        };
+        content.may_commit.store(true, Ordering::Relaxed);
+        let result = self
+            .commit_with_entries(guard, lease, payload, source)
+            .await;
+        if result == Err(QUEUE_FULL) {
+            content.may_commit.store(false, Ordering::Relaxed);
+        }
+        result
     }
 
     /// Sets the versioning state that applies to a write. Returns other metadata to commit if the

@@ -13,6 +13,7 @@ use crate::protocol::heal::{
 };
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::protocol::preconditions::{EtagPattern, Preconditions};
+use crate::protocol::queue::{ChangeOrigin, EventContext, TargetId, TargetStats};
 use crate::protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, MetadataUpdate, NewUpload, Part, PutOutput,
     RetentionChange, Versioning,
@@ -46,11 +47,14 @@ convert_oneof!(ForwardedRequest => pb::ForwardRequest, pb::forward_request::Kind
     Drain(bucket) => DrainBucket(bucket),
     GetScanCoverage => GetScanCoverage(Empty {}),
     ListUnhealedKeys(start) => ListUnhealedKeys(start),
+    GetQueueStats => GetQueueStats(Empty {}),
+    PurgeQueue(target) => PurgeQueue(target),
 });
 convert_oneof!(KeyOp => pb::KeyOperation, pb::key_operation::Kind {
     Put(staged) => Put(staged),
     Delete(params) => Delete(params),
-    UpdateMetadata(version, update) => UpdateMetadata(pb::UpdateMetadata { version, update }),
+    UpdateMetadata(version, update, context) =>
+        UpdateMetadata(pb::UpdateMetadata { version, update, context }),
     CreateUpload(upload) => CreateUpload(upload),
     PutPart(staged) => PutPart(staged),
     CompleteUpload(params) => CompleteUpload(params),
@@ -91,12 +95,17 @@ convert_oneof!(MetadataUpdate => pb::MetadataUpdate, pb::metadata_update::Kind {
 convert_enum!(Versioning => pb::Versioning { Off, Enabled, Suspended });
 convert_enum!(HealDepth => pb::HealDepth { Records, Shards });
 convert_struct!(DeleteParams => pb::Delete {
-    versioning, version, preconditions, now, bypass_governance,
+    versioning, version, preconditions, now, bypass_governance, context,
 });
 convert_struct!(NewUpload => pb::CreateUpload { metadata, class, now });
 convert_struct!(CompleteParams => pb::CompleteUpload {
-    versioning, preconditions, parts, etag, checksum, now,
+    versioning, preconditions, parts, etag, checksum, now, context,
 });
+convert_struct!(EventContext => pb::EventContext {
+    origin, operation, principal, source_ip, host, request_id, user_agent, time,
+});
+convert_enum!(ChangeOrigin => pb::ChangeOrigin { Client, Replica, Import, Lifecycle });
+convert! { TargetId, u64, |target| target.0, |id| Some(Self(id)) }
 convert_struct!(Part => pb::Part { modified, extent });
 convert_struct!(Resolution => pb::ResolveDamage { damaged, revert_to, now });
 
@@ -114,12 +123,18 @@ convert_oneof!(ForwardedResponse => pb::Output, pb::output::Kind {
     UnhealedKeys(record_keys) => UnhealedKeys(pb::UnhealedKeyList { record_keys }),
     Damage(versions) => Damage(pb::DamageList { versions }),
     Expired(is_unfinished) => ExpiryUnfinished(is_unfinished),
+    QueueStats(targets) => QueueStats(pb::QueueStats { targets }),
+    PurgedQueue { entries, slots } => PurgedQueue(pb::PurgedQueue { entries, slots }),
 });
 convert_struct!(PutOutput => pb::PutOutput { version, etag, seq, checksums });
 convert_struct!(DeleteOutput => pb::DeleteOutput { version, marker });
 convert_struct!(KeyHealReport => pb::HealReport {
     versions, healthy, lost, undecidable, repaired, collected_tombstones, discarded_records,
     stale_before, stale_after, clean,
+});
+convert_struct!(TargetStats => pb::TargetStats {
+    target, name, pending, oldest, delivered, failed, rejected, dropped, refused, is_unavailable,
+    last_error,
 });
 convert_struct!(DriveCoverage => pb::DriveCoverage { drive, slots });
 convert_struct!(VerifiedDrive => pb::VerifiedDrive { set, drive_index, membership_epoch });
@@ -155,6 +170,7 @@ convert_enum!(Cause => pb::Cause {
     StaleClusterState, ChangeNotConfirmed, NoSuchSet, KeyMigrated, MigrationInProgress,
     MigrationNeedsAllDrives, PoolNotConfigured, ShuttingDown, OutOfMemory, RandomSourceFailed,
     HashFailed, UnsupportedOperation, RecordTooNew, FormatLevelTooLow, ClockNotConfirmed,
+    QueueFull, QueueEntryTooLarge, QueueNotLoaded,
 });
 
 // Object metadata and its parts keep their stored encoding.

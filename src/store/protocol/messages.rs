@@ -13,6 +13,7 @@ use crate::encoding::block::EncodedBlock;
 use crate::error::Error;
 use crate::protocol::heal::{DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution};
 use crate::protocol::preconditions::Preconditions;
+use crate::protocol::queue::{EventContext, TargetId, TargetStats};
 use crate::protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, MetadataUpdate, NewUpload, PutOutput,
     StagedData, Versioning, WriteParams,
@@ -37,6 +38,10 @@ pub(crate) enum ForwardedRequest {
     GetScanCoverage,
     /// List the objects that heal could not repair, starting at this index key.
     ListUnhealedKeys(Bytes),
+    /// Report the node's queue statistics.
+    GetQueueStats,
+    /// Remove the node's queue entries for a target.
+    PurgeQueue(TargetId),
 }
 
 /// An operation that only the key's leaseholder may perform.
@@ -45,9 +50,9 @@ pub(crate) enum KeyOp {
     /// Sequence and commit an object version.
     Put(Box<StagedVersion>),
     /// Delete an object or a version of it.
-    Delete(DeleteParams),
+    Delete(Box<DeleteParams>),
     /// Update the metadata of a version.
-    UpdateMetadata(Option<VersionId>, MetadataUpdate),
+    UpdateMetadata(Option<VersionId>, MetadataUpdate, Option<Box<EventContext>>),
     /// Create a multipart upload for this object.
     CreateUpload(Box<NewUpload>),
     /// Sequence and commit a part of this upload.
@@ -88,6 +93,7 @@ pub(crate) struct StagedVersion {
     staged_drives: DriveMask,
     /// The concatenated frames of an inline object.
     frames: Option<Bytes>,
+    context: Option<EventContext>,
 }
 
 /// The successful response to a [`ForwardedRequest`].
@@ -109,6 +115,12 @@ pub(crate) enum ForwardedResponse {
     Damage(Vec<DamagedVersion>),
     /// Whether lifecycle rules require more changes to the key.
     Expired(bool),
+    QueueStats(Vec<TargetStats>),
+    /// The number of purged queue entries, and the slots in which none remain.
+    PurgedQueue {
+        entries: u64,
+        slots: SlotMask,
+    },
 }
 
 impl KeyOp {
@@ -158,6 +170,7 @@ impl StagedVersion {
             data_location: content.data_location,
             staged_drives: content.ready,
             frames: content.frames.as_ref().map(EncodedBlock::to_dense),
+            context: change.context.cloned(),
         })
     }
 
@@ -170,6 +183,7 @@ impl StagedVersion {
             class: self.class,
             now: self.now,
             metadata: &self.metadata,
+            context: self.context.as_ref(),
         }
     }
 
@@ -212,6 +226,7 @@ impl StagedVersion {
 
 proto::convert_struct!(StagedVersion => proto::forward::StagedVersion {
     versioning, preconditions, etag, class, now, metadata, data_location, staged_drives, frames,
+    context,
 });
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use crate::encoding::block::EncodedBlock;
 use crate::error::Error;
 use crate::protocol::foreign::ForeignMetadata;
 use crate::protocol::preconditions::Preconditions;
+use crate::protocol::queue::EventContext;
 use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
 
 /// The maximum size in bytes of an inline object, whose shards are sent with the commit.
@@ -39,6 +40,8 @@ pub struct PutParams {
     pub class: StorageClass,
     /// Wall-clock time reported as Last-Modified. Not used for ordering.
     pub now: Timestamp,
+    /// The request, for the entries of the durable queue.
+    pub context: Option<EventContext>,
 }
 
 /// The result of a successful write.
@@ -75,6 +78,7 @@ pub(crate) struct WriteParams<'a> {
     pub(crate) class: StorageClass,
     pub(crate) now: Timestamp,
     pub(crate) metadata: &'a ObjectMetadata,
+    pub(crate) context: Option<&'a EventContext>,
 }
 
 /// The parameters of a deletion.
@@ -90,6 +94,8 @@ pub struct DeleteParams {
     pub now: Timestamp,
     /// Whether the caller requested, and is authorized, to bypass GOVERNANCE retention.
     pub bypass_governance: bool,
+    /// The request, for the entries of the durable queue.
+    pub context: Option<EventContext>,
 }
 
 /// The result of a deletion.
@@ -202,4 +208,6 @@ pub struct CompleteParams {
     pub checksum: Option<Checksum>,
     /// Wall-clock time reported as Last-Modified. Not used for ordering.
     pub now: Timestamp,
+    /// The request, for the entries of the durable queue.
+    pub context: Option<EventContext>,
 }

@@ -350,6 +350,15 @@ impl Leaseholder {
             .unwrap_or(false)
     }
 
+    /// Returns whether `seq` was issued under a lease that still lasts, and is not on W drives yet.
+    pub(crate) fn is_in_flight(&self, lease: Lease, seq: SequenceNumber) -> bool {
+        let is_in_flight = |held: &mut LeaseState| {
+            seq <= held.sequencer.last() && !held.sequencer.is_committed(seq)
+        };
+        seq.epoch == lease.epoch
+            && self.with_lease(lease.fence.slot, lease.epoch, is_in_flight) == Some(true)
+    }
+
     /// Locks a record key for a client. The parts of an upload share the upload's lock.
     pub(crate) async fn lock(&self, record_key: &Arc<RecordKey>) -> Result<KeyGuard, Error> {
         self.lock_with_priority(record_key, LockPriority::Client)

@@ -56,6 +56,13 @@ impl ErasureSet {
         order
     }
 
+    /// Returns all drive indices, starting with those of this node.
+    pub(crate) fn local_drives_first(&self) -> Vec<usize> {
+        let local = self.local_drives.get().copied().unwrap_or(DriveMask::NONE);
+        let remote = DriveMask::all(self.len()).without(local);
+        local.iter().chain(remote.iter()).collect()
+    }
+
     /// Returns whether some drives are known to be on other nodes.
     pub(crate) fn has_remote_drives(&self) -> bool {
         let local = self.local_drives.get();

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::join_all;
 use types::{DataId, DataLocation};
 
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::protocol::write::StagedData;
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
@@ -58,7 +58,8 @@ impl<'a> UnstageGuard<'a> {
             Err(Error::PreconditionFailed
                 | Error::NoSuchKey
                 | Error::NoSuchUpload
-                | Error::ObjectLocked)
+                | Error::ObjectLocked
+                | Error::Unavailable(Cause::QueueFull))
         );
         self.may_commit.store(!is_rejected, Ordering::Relaxed);
         result

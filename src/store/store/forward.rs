@@ -120,8 +120,9 @@ impl ErasureSet {
                 ForwardedResponse::Written(self.commit_version(&loc, &change, &content).await?)
             }
             KeyOp::Delete(delete) => ForwardedResponse::Deleted(self.delete(&loc, delete).await?),
-            KeyOp::UpdateMetadata(version, update) => {
-                ForwardedResponse::Version(self.update_metadata(&loc, *version, update).await?)
+            KeyOp::UpdateMetadata(version, update, context) => {
+                let updated = self.update_metadata(&loc, *version, update, context.as_deref());
+                ForwardedResponse::Version(updated.await?)
             }
             KeyOp::CreateUpload(new) => {
                 let placeholder = UploadLocation::new(bucket, &key, location, SequenceNumber::ZERO);
@@ -130,11 +131,9 @@ impl ErasureSet {
             KeyOp::PutPart(staged) => {
                 let (change, content) = (staged.change(), staged.content()?);
                 let (upload_loc, number) = (upload()?, staged.part_number()?);
-                ForwardedResponse::Written(
-                    SetUploads::new(self)
-                        .commit_part(&upload_loc, number, &change, &content)
-                        .await?,
-                )
+                let uploads = SetUploads::new(self);
+                let written = uploads.commit_part(&upload_loc, number, &change, &content);
+                ForwardedResponse::Written(written.await?)
             }
             KeyOp::CompleteUpload(complete) => ForwardedResponse::Written(
                 SetUploads::new(self).complete(&upload()?, complete).await?,
@@ -264,6 +263,13 @@ impl Store {
             Some(ForwardedRequest::GetScanCoverage) => Ok(ForwardedResponse::ScanCoverage(
                 self.healer().coverage_for_peers(),
             )),
+            Some(ForwardedRequest::GetQueueStats) => {
+                Ok(ForwardedResponse::QueueStats(self.queue.stats()))
+            }
+            Some(ForwardedRequest::PurgeQueue(target)) => {
+                let (entries, slots) = Box::pin(self.queue.purge(target, false)).await;
+                Ok(ForwardedResponse::PurgedQueue { entries, slots })
+            }
             None => {
                 tracing::warn!("rejected an unsupported or malformed forwarded request");
                 Err(Error::Unavailable(Cause::UnsupportedOperation))

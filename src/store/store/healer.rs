@@ -196,7 +196,7 @@ impl<'a> Healer<'a> {
         HealScan::new(
             self.store.deployment,
             (&self.store.sets, needed),
-            &self.store.scan_coverage,
+            (&self.store.scan_coverage, &self.store.queue),
             depth,
             position,
         )

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use drive::{KeySpace, RecordKey, VersionSelector};
 use futures_util::future::{BoxFuture, join_all};
-use quorum::DriveMask;
+use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use tokio::time::{Instant, sleep};
 use types::{Epoch, Slot};
 
@@ -74,7 +74,8 @@ impl<'a> Migrator<'a> {
             {
                 continue;
             }
-            let found = self.migrate_set(set, should_continue, &mut stats).await;
+            let mut found = self.migrate_set(set, should_continue, &mut stats).await;
+            self.migrate_queue(set, &mut found).await;
             // A slot's keys are spread over all sets of the pool.
             let pool_slots = empty_slots.entry(set.pool).or_default();
             *pool_slots = Some(match pool_slots.take() {
@@ -162,6 +163,23 @@ impl<'a> Migrator<'a> {
         };
         empty_slots.retain(|slot, epoch| union.is_complete() && is_current(slot, epoch));
         empty_slots
+    }
+
+    /// Moves the queue entries of the slots that have no keys left in a set, and so get no further
+    /// entries there. Keeps only the slots that have no entries left either.
+    async fn migrate_queue(self, set: &Arc<ErasureSet>, empty_slots: &mut EmptySlots) {
+        let mut leases = set.leaseholder.leases();
+        leases.retain(|lease| empty_slots.get(&lease.fence.slot) == Some(&lease.epoch));
+        if is_rule_disabled(ProtocolRule::QueueMovesWithSlot) || !set.uses_queue() {
+            return;
+        }
+        empty_slots.clear();
+        // The second round confirms the moves of the first.
+        for _ in 0..2 {
+            let empty = self.store.queue.repair(set, &leases).await.empty;
+            let finished = leases.extract_if(.., |lease| empty.contains(lease.fence.slot));
+            empty_slots.extend(finished.map(|lease| (lease.fence.slot, lease.epoch)));
+        }
     }
 
     /// Returns the migration of a record's key, if this process must move it out of `set`.

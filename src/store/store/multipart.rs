@@ -184,6 +184,7 @@ impl<'a> Multipart<'a> {
             class: put.class,
             now: put.now,
             metadata: &metadata,
+            context: None,
         };
         if let Some(_permit) = self.store.try_local_write(set, loc.slot) {
             let result = SetUploads::new(set)
@@ -328,7 +329,7 @@ impl<'a> Multipart<'a> {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let (upload_loc, set) = self.locate_upload(bucket, key, upload).await?;
-            let op = KeyOp::UpdateMetadata(None, MetadataUpdate::envelope(old, new));
+            let op = KeyOp::UpdateMetadata(None, MetadataUpdate::envelope(old, new), None);
             self.store
                 .dispatch(set, &upload_loc.upload, op)
                 .await

@@ -18,13 +18,13 @@ use types::{BucketId, ObjectKey, Slot};
 use crate::error::{Cause, Error};
 use crate::list::KeyLocator;
 use crate::migration::{KeyMigration, is_pinned_by_upload};
+use crate::pools::{KeySets, LeasePin, SlotPool};
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
 use crate::set::fences::{FENCE_CONCURRENCY, confirm_fence};
 use crate::set::key_locks::{KeyGuard, LockPriority};
 use crate::set::leaseholder::{FENCED, NOT_LEASEHOLDER};
 use crate::store::Store;
-use crate::store::pools::{KeySets, LeasePin, SlotPool};
 
 const NO_SET: Error = Error::Unavailable(Cause::NoSuchSet);
 

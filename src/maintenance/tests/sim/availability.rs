@@ -262,9 +262,10 @@ impl Workload {
                 return Ok(());
             }
             Operation::SetTag(value) => {
-                let tagged = client
-                    .store
-                    .set_tags(client.bucket, &name, None, make_tags(value));
+                let tagged =
+                    client
+                        .store
+                        .set_tags(client.bucket, &name, None, make_tags(value), None);
                 return tagged.await.map(drop);
             }
             Operation::Rewrap => return client.rewrap(key).await,
@@ -277,6 +278,7 @@ impl Workload {
             preconditions: Preconditions::Unconditional,
             now: now(),
             bypass_governance: false,
+            context: None,
         };
         client
             .store

@@ -129,6 +129,7 @@ async fn write(world: &World, keys: Range<usize>) {
             size: if has_files { INLINE_MAX + 1 } else { 8 },
             class: StorageClass::Standard,
             now: now(),
+            context: None,
         };
         let body = Bytes::from(vec![7; usize::try_from(put.size).unwrap()]);
         let (store, key) = (&serving[number % serving.len()].store, key(number));

@@ -199,6 +199,7 @@ impl Client {
             size: body.bytes.len() as u64,
             class: StorageClass::Standard,
             now: now(),
+            context: None,
         };
         let name = self::key(key);
         let request = self.store.put(self.bucket, &name, &put, &mut body);
@@ -247,6 +248,7 @@ impl Client {
             etag,
             checksum: None,
             now,
+            context: None,
         };
         let request = self
             .store
@@ -310,6 +312,7 @@ impl Client {
             preconditions,
             now: now(),
             bypass_governance: false,
+            context: None,
         };
         let name = self::key(key);
         self.store

@@ -13,8 +13,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Fault, HealWatermarks,
-    Identity, MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardRead,
-    ShardReader, ShardStager, StagedShard, Status, VersionSelector, WatermarkUpdate,
+    Identity, MemoryDrive, MetaWrite, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite,
+    RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StagedShard,
+    Status, VersionSelector, WatermarkUpdate,
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -505,6 +506,29 @@ impl Drive for DriveClient {
             );
             log_result(&net, drive, description, drive.discard(discard))
         })
+    }
+
+    fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
+        let net = Arc::clone(&self.net);
+        self.call(false, move |drive| {
+            let inserted = write
+                .insert
+                .iter()
+                .map(|it| (it.id.change.seq, it.id.target));
+            let removed = write.remove.iter().map(|id| (id.change.seq, id.target));
+            let (inserted, removed) = (Vec::from_iter(inserted), Vec::from_iter(removed));
+            let description = format!("queue: insert {inserted:?}, remove {removed:?}");
+            log_result(&net, drive, description, drive.write_queue(write))
+        })
+    }
+
+    fn scan_queue(&self, mut scan: QueueScan) -> DriveFuture<QueuePage> {
+        scan.max_entries = scan.max_entries.min(self.page_records.saturating_mul(16));
+        self.call(true, move |drive| drive.scan_queue(scan))
+    }
+
+    fn read_queue(&self, read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
+        self.call(true, move |drive| drive.read_queue(read))
     }
 
     fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {

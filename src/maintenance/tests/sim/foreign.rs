@@ -181,11 +181,13 @@ impl ForeignWorkload {
                 _ => {
                     let (name, tags) = (key(number), vec![("a".to_owned(), "b".to_owned())]);
                     client
-                        .call(
-                            client
-                                .store
-                                .set_tags(self.bucket, &name, Some(version.id), tags),
-                        )
+                        .call(client.store.set_tags(
+                            self.bucket,
+                            &name,
+                            Some(version.id),
+                            tags,
+                            None,
+                        ))
                         .await;
                 }
             }

@@ -24,6 +24,7 @@ mod node_loss;
 mod object_lock;
 mod operators;
 mod oracles;
+mod queue;
 mod rng;
 mod transport;
 mod versions;
@@ -43,7 +44,7 @@ use tracing_subscriber::prelude::*;
 
 use crate::mutants::{
     CAUGHT, CAUGHT_BY_FOREIGN_VERSIONS, CAUGHT_BY_NODE_LOSS, CAUGHT_BY_OBJECT_LOCK,
-    CAUGHT_ELSEWHERE, Mutant, RARELY_CAUGHT,
+    CAUGHT_BY_QUEUE, CAUGHT_BY_QUEUE_WITH_NODE_LOSS, CAUGHT_ELSEWHERE, Mutant, RARELY_CAUGHT,
 };
 use crate::node_loss::{SHAPES, Shape};
 use crate::world::{SimulationPlan, run};
@@ -56,6 +57,9 @@ const NODE_LOSS_SEEDS: u64 = 10;
 const OBJECT_LOCK_SEEDS: u64 = 16;
 /// The number of simulations in `foreign_versions_keep_their_order`.
 const FOREIGN_SEEDS: u64 = 12;
+/// The number of simulations with the durable queue in `queue_delivers_every_change`: with the usual
+/// faults, and with node loss.
+const QUEUE_SEEDS: (u64, u64) = (24, 3);
 /// The search stops after this many failures.
 const FAILURES_MAX: usize = 20;
 /// More runs than any mutant needs to be caught.
@@ -145,8 +149,12 @@ fn replay_seed() {
 
 /// Derives the plan for a seed and applies the overrides from the environment.
 fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    let queue = env_u64("SARSEN_SIM_QUEUE").is_some();
     if env_u64("SARSEN_SIM_LOSS").is_some() {
-        return node_loss_plan(seed, mutant);
+        return SimulationPlan {
+            queue,
+            ..node_loss_plan(seed, mutant)
+        };
     }
     if env_u64("SARSEN_SIM_CATCH_UP").is_some() {
         return SimulationPlan::catch_up(seed);
@@ -162,6 +170,7 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
         loses_writes: plan.loses_writes || env_u64("SARSEN_SIM_LOST_WRITES").is_some(),
         object_lock: env_u64("SARSEN_SIM_LOCK").is_some(),
         foreign_versions: env_u64("SARSEN_SIM_FOREIGN").is_some(),
+        queue,
         ..plan
     }
 }
@@ -189,6 +198,21 @@ fn foreign_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     }
 }
 
+fn queue_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    SimulationPlan {
+        mutant,
+        queue: true,
+        ..SimulationPlan::new(seed)
+    }
+}
+
+fn queue_with_node_loss_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    SimulationPlan {
+        queue: true,
+        ..node_loss_plan(seed, mutant)
+    }
+}
+
 fn all_mutants() -> impl Iterator<Item = Mutant> {
     let caught = CAUGHT
         .iter()
@@ -196,6 +220,8 @@ fn all_mutants() -> impl Iterator<Item = Mutant> {
         .chain(CAUGHT_BY_NODE_LOSS)
         .chain(CAUGHT_BY_OBJECT_LOCK)
         .chain(CAUGHT_BY_FOREIGN_VERSIONS)
+        .chain(CAUGHT_BY_QUEUE)
+        .chain(CAUGHT_BY_QUEUE_WITH_NODE_LOSS)
         .map(|(mutant, _)| *mutant);
     caught.chain(CAUGHT_ELSEWHERE.iter().map(|(mutant, _)| *mutant))
 }
@@ -221,6 +247,7 @@ fn run_in_subprocess(plan: &SimulationPlan) -> Result<String, String> {
         .envs(plan.absence.map(|_| ("SARSEN_SIM_CATCH_UP", "1")))
         .envs(plan.object_lock.then_some(("SARSEN_SIM_LOCK", "1")))
         .envs(plan.foreign_versions.then_some(("SARSEN_SIM_FOREIGN", "1")))
+        .envs(plan.queue.then_some(("SARSEN_SIM_QUEUE", "1")))
         .output()
         .unwrap();
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -427,6 +454,31 @@ fn foreign_versions_catch_their_mutants() {
 #[test]
 fn object_lock_catches_its_mutants() {
     assert_caught(CAUGHT_BY_OBJECT_LOCK, object_lock_plan);
+}
+
+#[test]
+fn queue_delivers_every_change() {
+    let (_, mut failures) = search(
+        0..QUEUE_SEEDS.0,
+        Duration::MAX,
+        |seed| queue_plan(seed, None),
+        1,
+    );
+    let make_plan = |seed| queue_with_node_loss_plan(seed, None);
+    failures.extend(search(0..QUEUE_SEEDS.1, Duration::MAX, make_plan, 1).1);
+    if let Some(Failure { plan, error }) = failures.first() {
+        let loss = plan.loss.map_or("", |_| "SARSEN_SIM_LOSS=1 ");
+        panic!(
+            "SARSEN_SIM_QUEUE=1 {loss}SARSEN_SIM_SEED={}: {error}",
+            plan.seed
+        );
+    }
+}
+
+#[test]
+fn queue_catches_its_mutants() {
+    assert_caught(CAUGHT_BY_QUEUE, queue_plan);
+    assert_caught(CAUGHT_BY_QUEUE_WITH_NODE_LOSS, queue_with_node_loss_plan);
 }
 
 #[expect(clippy::print_stdout, reason = "reports seeds that need updating")]

@@ -79,6 +79,18 @@ pub(crate) const CAUGHT_BY_FOREIGN_VERSIONS: &[(Mutant, u64)] = &[
     (Mutant::Disabled(ProtocolRule::ImportOnce), 0),
 ];
 
+/// Mutants that simulations with the durable queue catch, and a seed for each.
+pub(crate) const CAUGHT_BY_QUEUE: &[(Mutant, u64)] = &[
+    (Mutant::Disabled(ProtocolRule::QueueDropNeedsProof), 0),
+    (Mutant::Disabled(ProtocolRule::QueueLoadsBeforeDelivery), 0),
+    (Mutant::Disabled(ProtocolRule::QueueFollowsRecord), 0),
+    (Mutant::Disabled(ProtocolRule::QueueMovesWithSlot), 0),
+];
+
+/// Likewise, for node loss simulations with the durable queue.
+pub(crate) const CAUGHT_BY_QUEUE_WITH_NODE_LOSS: &[(Mutant, u64)] =
+    &[(Mutant::Disabled(ProtocolRule::QueueRebuildsBeforeVoting), 2)];
+
 /// Mutants that only one in hundreds or thousands of seeds catches, and where the search starts.
 /// Protocol changes invalidate such seeds, so `scripts/soak mutants` runs these searches.
 pub(crate) const RARELY_CAUGHT: &[(Mutant, u64)] = &[

@@ -119,14 +119,16 @@ impl Node {
             synced_tx,
         );
         tasks.spawn(with_wakeup_lag(Arc::clone(world), local, sync));
-        tasks.spawn(maintenance::cancel_stale_deletions(Arc::clone(
-            &cluster_state,
-        )));
+        let deletions = maintenance::cancel_stale_deletions(Arc::clone(&cluster_state));
+        tasks.spawn(deletions);
         tasks.spawn(allocate_leases(
             Arc::clone(world),
             local,
             Arc::clone(&cluster_state),
         ));
+        if world.plan.queue {
+            tasks.spawn(crate::queue::start(world, local, &store));
+        }
         let maintenance = Maintenance::start(Arc::clone(&store), maintenance_config(world));
         let services = self.services.get_or_init(|| {
             Arc::new(Services {

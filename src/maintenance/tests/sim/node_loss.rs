@@ -19,9 +19,9 @@ use types::{Geometry, SequenceNumber, Slot};
 use crate::availability::Workload;
 use crate::drives::DriveBay;
 use crate::nemesis::FaultSet;
-use crate::oracles;
 use crate::rng::Rng;
 use crate::world::{SimulationPlan, World, is_raft_voter};
+use crate::{oracles, queue};
 
 /// The simulated layouts. A seed's remainder selects one.
 pub(crate) const SHAPES: [Shape; 5] = [
@@ -292,7 +292,28 @@ pub(crate) async fn run(world: &Arc<World>, loss: LossPlan) -> Result<(), String
         oracles::check_healed(world).await?;
         workload.check_availability(KEYS / 2..KEYS).await
     };
-    run_phase(world, "after rebuild", recovered).await
+    run_phase(world, "after rebuild", recovered).await?;
+    run_phase(world, "queue", check_queue(world, &loss)).await
+}
+
+/// Replaces a second failure domain, then delivers the queue's backlog from the rebuilt drives.
+async fn check_queue(world: &Arc<World>, first: &LossPlan) -> Result<(), String> {
+    if !world.plan.queue {
+        return Ok(());
+    }
+    let second = LossPlan {
+        victim: (first.victim + 1) % first.shape.domains(),
+        ..*first
+    };
+    // The first replacement must be a Raft voter before another node loses its state.
+    wait_until_fault_tolerant(world).await?;
+    second.lost_node().inspect(|node| world.kill(*node));
+    replace_and_rebuild(world, &second).await?;
+    wait_until_fault_tolerant(world).await?;
+    let rebuilt = first.lost_drives(world).chain(second.lost_drives(world));
+    let rebuilt: Vec<_> = rebuilt.map(|bay| bay.drive_index).collect();
+    let others = (0..first.shape.drives()).filter(|index| !rebuilt.contains(index));
+    queue::check(world, rebuilt.iter().copied().chain(others)).await
 }
 
 async fn run_phase(
@@ -308,6 +329,10 @@ async fn run_phase(
 /// Starts the cluster and waits until it tolerates the loss of a node.
 pub(crate) async fn bootstrap(world: &Arc<World>) -> Result<(), String> {
     world.bootstrap().await;
+    wait_until_fault_tolerant(world).await
+}
+
+async fn wait_until_fault_tolerant(world: &World) -> Result<(), String> {
     let voters = || {
         world
             .serving()

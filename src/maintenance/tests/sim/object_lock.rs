@@ -187,7 +187,9 @@ impl LockWorkload {
                         key: number, id, ..
                     } = self.version(index);
                     let (name, tags) = (key(number), vec![("a".to_owned(), "b".to_owned())]);
-                    let tagged = client.store.set_tags(self.bucket, &name, Some(id), tags);
+                    let tagged = client
+                        .store
+                        .set_tags(self.bucket, &name, Some(id), tags, None);
                     client.call(tagged).await;
                 }
                 _ => self.delete(&client, index, rng.one_in(4)).await,
@@ -232,7 +234,9 @@ impl LockWorkload {
         self.update(index, |it| it.is_bypass_sent |= change.bypass_governance);
         let version = self.version(index);
         let (name, id) = (key(version.key), Some(version.id));
-        let request = client.store.set_retention(self.bucket, &name, id, change);
+        let request = client
+            .store
+            .set_retention(self.bucket, &name, id, change, None);
         if let (Some(Ok(_)), Some(retention)) = (client.call(request).await, change.retention) {
             self.update(index, |it| {
                 let until = match retention.mode {
@@ -248,7 +252,9 @@ impl LockWorkload {
         self.update(index, |it| it.is_release_sent |= !is_on);
         let version = self.version(index);
         let (name, id) = (key(version.key), Some(version.id));
-        let request = client.store.set_legal_hold(self.bucket, &name, id, is_on);
+        let request = client
+            .store
+            .set_legal_hold(self.bucket, &name, id, is_on, None);
         if let Some(Ok(_)) = client.call(request).await {
             self.update(index, |it| it.acknowledged.is_held |= is_on);
         }
@@ -264,6 +270,7 @@ impl LockWorkload {
             preconditions: Preconditions::Unconditional,
             now: time(&self.world.net, YEAR),
             bypass_governance,
+            context: None,
         };
         let name = key(version.key);
         let request = client.store.delete(self.bucket, &name, &delete);

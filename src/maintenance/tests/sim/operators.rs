@@ -176,6 +176,7 @@ impl Client {
             size: bytes.len() as u64,
             class: StorageClass::Standard,
             now: now(),
+            context: None,
         };
         let written = self.call(self.store.put(bucket, &key, &put, &mut bytes));
         Some(written.await?.ok()?.version)

@@ -27,6 +27,7 @@ use crate::net::Net;
 use crate::node::{Node, Services, assignment_of};
 use crate::node_loss::{self, LossPlan};
 use crate::object_lock::LockWorkload;
+use crate::queue::{self, QueueOracle};
 use crate::rng::Rng;
 use crate::{handles, operators, oracles};
 
@@ -77,6 +78,8 @@ pub(crate) struct SimulationPlan {
     pub(crate) object_lock: bool,
     /// Whether further clients import foreign versions into another bucket, in any order.
     pub(crate) foreign_versions: bool,
+    /// Whether all changes go through the durable queue.
+    pub(crate) queue: bool,
     /// How often nodes update their view of which processes are live.
     pub(crate) gossip_interval: Duration,
     /// The maximum delay before a cluster state change reaches the store.
@@ -171,6 +174,7 @@ impl SimulationPlan {
             enables_versioning: matches!(seed % 31, 2 | 6),
             object_lock: false,
             foreign_versions: false,
+            queue: false,
             buckets: rng.one_in(8),
             gossip_interval: rng.millis(50, 250),
             lag_max_ms: rng.pick(&[5, 200, 1_500]),
@@ -197,6 +201,7 @@ pub(crate) struct World {
     pub(crate) mirrors: Vec<Vec<Arc<DriveBay>>>,
     /// The cluster state at each Raft index, from the first node observed there.
     pub(crate) states: Mutex<BTreeMap<u64, Arc<State>>>,
+    pub(crate) queue: Arc<QueueOracle>,
     bucket: OnceLock<BucketId>,
     nodes: Mutex<Vec<Option<Arc<Node>>>>,
     /// The source of unique drive IDs.
@@ -213,6 +218,7 @@ impl World {
         let world = Self {
             mirrors: Vec::new(),
             states: Mutex::default(),
+            queue: Arc::default(),
             bucket: OnceLock::new(),
             raft_state_wiped: AtomicBool::new(false),
             nodes: Mutex::new((0..plan.nodes).map(|_| None).collect()),
@@ -271,6 +277,9 @@ impl World {
         self.bucket
             .get_or_init(|| cluster_state.view().buckets["bucket"].id());
         self.wait_until(|| self.is_fully_serving()).await;
+        if self.plan.queue {
+            queue::enable(self).await;
+        }
         if self.plan.faults.raft_wipe {
             // Until all nodes are voters, wiping one node's Raft state could lose the majority.
             self.wait_until(|| {
@@ -424,7 +433,14 @@ pub(crate) async fn run(plan: SimulationPlan) -> Result<String, String> {
         (_, Some(absence)) => {
             timeout(SIMULATED_TIME_MAX, Box::pin(catch_up::run(&world, absence))).await
         }
-        (None, None) => timeout(SIMULATED_TIME_MAX, run_phases(&world)).await,
+        (None, None) => {
+            let phases = async {
+                run_phases(&world).await?;
+                let (drives, victim) = (world.plan.geometry.drives(), world.plan.victim.1);
+                queue::check(&world, (victim..drives).chain(0..victim)).await
+            };
+            timeout(SIMULATED_TIME_MAX, phases).await
+        }
     };
     oracles::log_drive_contents(&world);
     world.net.check_violations()?;

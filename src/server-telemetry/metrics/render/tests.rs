@@ -83,6 +83,7 @@ fn test_snapshot() -> MetricsSnapshot {
         auth_failures: Vec::new(),
         auth_delayed: 0,
         lifecycle: store::LifecycleStats::default(),
+        queue: Vec::new(),
         heal: HealSnapshot {
             scanned: 9,
             healed: 2,

@@ -39,6 +39,15 @@ fn record_key(name: &str) -> Arc<RecordKey> {
     Arc::new(RecordKey::object(BucketId::from_u64(7), &key))
 }
 
+fn context() -> EventContext {
+    EventContext {
+        origin: crate::ChangeOrigin::Replica,
+        principal: "alice".into(),
+        time: Some(Timestamp::from_millis(4)),
+        ..EventContext::default()
+    }
+}
+
 fn arb_preconditions() -> impl Strategy<Value = Preconditions> {
     let tags = vec(any::<String>(), 0..3).prop_map(EtagPattern::OneOf);
     let tags = prop_oneof![Just(EtagPattern::Any), tags];
@@ -118,6 +127,7 @@ fn arb_staged_version() -> impl Strategy<Value = Box<StagedVersion>> {
                 .filter(|drive_index| ready >> drive_index & 1 == 1)
                 .collect(),
             frames: frames.map(Bytes::from),
+            context: Some(context()),
         })
     })
 }
@@ -140,13 +150,14 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
     let now = Timestamp::from_millis(9);
     let delete = (arb_preconditions(), arb_seq()).prop_map(move |(preconditions, created_seq)| {
         let (versioning, version) = (Versioning::Enabled, Some(VersionId::Versioned(created_seq)));
-        KeyOp::Delete(DeleteParams {
+        KeyOp::Delete(Box::new(DeleteParams {
             versioning,
             version,
             preconditions,
             now,
             bypass_governance: false,
-        })
+            context: None,
+        }))
     });
     let begin = any::<String>().prop_map(move |name| {
         let user = vec![(name, String::new())];
@@ -173,6 +184,7 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
                 etag: Etag::Md5([1; 16]),
                 checksum: Some(checksum(vec![4; 20])),
                 now,
+                context: None,
             }))
         });
     prop_oneof![
@@ -181,9 +193,12 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
         delete,
         begin,
         complete,
-        vec(any::<(String, String)>(), 0..3)
-            .prop_map(|tags| KeyOp::UpdateMetadata(None, MetadataUpdate::Tags(tags))),
-        arb_lock_update().prop_map(|update| KeyOp::UpdateMetadata(None, update)),
+        vec(any::<(String, String)>(), 0..3).prop_map(|tags| KeyOp::UpdateMetadata(
+            None,
+            MetadataUpdate::Tags(tags),
+            Some(Box::new(context()))
+        )),
+        arb_lock_update().prop_map(|update| KeyOp::UpdateMetadata(None, update, None)),
         Just(KeyOp::FindCompletedUpload(Etag::Md5([2; 16]), now)),
         Just(KeyOp::AbortUpload(now)),
         (arb_seq(), arb_seq()).prop_map(|(created_seq, seq)| KeyOp::ReadVersion(

@@ -310,7 +310,9 @@ async fn the_previous_version_survives_the_replacement_of_every_drive() {
             let store = rebuild(&fixture, drives, epoch).await;
             assert_eq!(get(&store, "k").await, Err(Error::Damaged));
             assert_eq!(
-                store.set_tags(bucket(), &key("k"), None, vec![]).await,
+                store
+                    .set_tags(bucket(), &key("k"), None, vec![], None)
+                    .await,
                 Err(Error::Damaged)
             );
             assert_eq!(list_keys(&store).await, ["k"]);

@@ -198,6 +198,7 @@ pub(crate) fn put_params(size: usize) -> PutParams {
         size: size as u64,
         class: StorageClass::Standard,
         now: Timestamp::from_millis(1_700_000_000_000),
+        context: None,
     }
 }
 
@@ -279,6 +280,7 @@ pub(crate) async fn delete_version(
         preconditions: Preconditions::Unconditional,
         now: Timestamp::from_millis(1_700_000_000_001),
         bypass_governance: false,
+        context: None,
     };
     store.delete(bucket(), &key(name), &delete).await
 }

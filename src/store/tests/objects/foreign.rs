@@ -61,6 +61,7 @@ async fn delete_if(
         preconditions,
         now: day(10),
         bypass_governance: false,
+        context: None,
     };
     store.delete(bucket(), &key(name), &delete).await.map(drop)
 }
@@ -279,6 +280,7 @@ async fn interrupted_import_does_not_appear_after_its_removal() {
         record_key: record_key("k"),
         record: Arc::new(record),
         inline: None,
+        queued: Vec::new(),
     };
     fixture.drives[3].commit(commit).await.unwrap();
     grant(&store, 2);
@@ -379,7 +381,13 @@ async fn later_change_wins_in_any_order_except_against_compliance_retention() {
             import(&store, name, version(1), b"x").await.unwrap();
             for index in order {
                 store
-                    .merge_metadata(bucket(), &key(name), version(1).id, changes[index].clone())
+                    .merge_metadata(
+                        bucket(),
+                        &key(name),
+                        version(1).id,
+                        changes[index].clone(),
+                        None,
+                    )
                     .await
                     .unwrap();
             }
@@ -397,11 +405,11 @@ async fn later_change_wins_in_any_order_except_against_compliance_retention() {
 async fn local_change_is_later_than_a_change_from_a_fast_clock() {
     let (store, name, id) = (start(&Fixture::new(2, 2)), key("k"), version(1).id);
     import(&store, "k", version(1), b"x").await.unwrap();
-    let merge = || store.merge_metadata(bucket(), &name, id, change("remote", None, 99));
+    let merge = || store.merge_metadata(bucket(), &name, id, change("remote", None, 99), None);
     merge().await.unwrap();
     let local = vec![("local".to_owned(), String::new())];
     store
-        .set_tags(bucket(), &name, None, local.clone())
+        .set_tags(bucket(), &name, None, local.clone(), None)
         .await
         .unwrap();
     let before = find(&store, "k").await.unwrap().header;

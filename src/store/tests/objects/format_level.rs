@@ -16,7 +16,7 @@ use crate::fixture::{
     list_keys, put_params, quiesce,
 };
 
-struct ClusterAt(FormatLevel);
+pub(crate) struct ClusterAt(pub(crate) FormatLevel);
 
 impl BucketStateSource for ClusterAt {
     fn versioning(&self, _: BucketId, _: Epoch) -> Option<Versioning> {
@@ -83,7 +83,7 @@ async fn too_new_version_is_listed_but_not_served_changed_or_reported_lost() {
         let store = Store::new(deployment(), sets, Arc::new(NoPeers));
         grant(&store, 2);
         assert_eq!(get(&store, "k").await.err(), too_new);
-        let tagged = store.set_tags(bucket(), &key, None, Vec::new()).await;
+        let tagged = store.set_tags(bucket(), &key, None, Vec::new(), None).await;
         assert_eq!(tagged.err(), too_new);
         assert_eq!(delete(&store, "k").await.err(), too_new);
         let suspended = delete_version(&store, "k", Versioning::Suspended, None).await;

@@ -211,6 +211,7 @@ async fn delete_fails_when_lease_changes_after_read() {
         preconditions: Preconditions::IfMatch(EtagPattern::OneOf(vec![etag.to_string()])),
         now: now(),
         bypass_governance: false,
+        context: None,
     };
     let result = case.store.delete(bucket(), &key("k"), &delete).await;
     case.assert_other_write_wins(result).await;
@@ -223,7 +224,10 @@ async fn tag_update_fails_when_lease_changes_after_read() {
         put(&case.store, "k", &content(size, 1)).await;
         case.interleave_overwrite().await;
         let tags = vec![("tag".to_owned(), "a".to_owned())];
-        let result = case.store.set_tags(bucket(), &key("k"), None, tags).await;
+        let result = case
+            .store
+            .set_tags(bucket(), &key("k"), None, tags, None)
+            .await;
         case.assert_other_write_wins(result).await;
     }
 }

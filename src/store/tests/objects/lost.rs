@@ -48,6 +48,7 @@ async fn inject_interrupted_write(from: &[MemoryDrive], to: &[MemoryDrive]) {
             record_key: record_key("k"),
             record,
             inline: found.inline,
+            queued: Vec::new(),
         });
         commit.await.unwrap();
     }

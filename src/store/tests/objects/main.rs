@@ -30,6 +30,7 @@ mod node_loss;
 mod nodes;
 mod object_lock;
 mod pools;
+mod queue;
 mod races;
 mod reencode;
 mod reversed_migration;

@@ -31,7 +31,7 @@ struct TwoPools {
 /// The expected versions of each key, newest first.
 type Model = BTreeMap<&'static str, Vec<(VersionId, Vec<u8>)>>;
 
-fn all_slots_in(pool: u16, migrating_from: Option<u16>) -> Vec<SlotPool> {
+pub(crate) fn all_slots_in(pool: u16, migrating_from: Option<u16>) -> Vec<SlotPool> {
     vec![
         SlotPool {
             pool,

@@ -160,7 +160,7 @@ async fn tag_update_during_an_outage_keeps_the_shard_files_and_survives_another_
     put(&store, "k", &bytes).await;
     quiesce().await;
     fail(&fixture.drives[..4], Fault::Offline);
-    let update = store.set_tags(bucket(), &name, None, tags.clone());
+    let update = store.set_tags(bucket(), &name, None, tags.clone(), None);
     update.await.unwrap();
     assert_eq!(store.counters().reencoded_versions(), 0);
     quiesce().await;

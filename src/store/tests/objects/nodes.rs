@@ -23,16 +23,16 @@ use crate::uploads::{abort, complete, create, part, parts, try_part, upload};
 
 const NODES: usize = 3;
 /// Keys that cover the slots of every node.
-const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
+pub(crate) const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
-struct Nodes {
+pub(crate) struct Nodes {
     fixture: Fixture,
     network: Arc<Network>,
-    stores: Vec<Arc<Store>>,
+    pub(crate) stores: Vec<Arc<Store>>,
 }
 
 impl Nodes {
-    fn new(data: u8, parity: u8) -> Self {
+    pub(crate) fn new(data: u8, parity: u8) -> Self {
         let (fixture, network) = (Fixture::new(data, parity), Network::new());
         let stores: Vec<_> = (0..NODES)
             .map(|node| fixture.store_without_leases(network.transport(node)))
@@ -118,7 +118,7 @@ async fn versions_and_tags_are_the_same_through_every_node() {
             );
             let tags = vec![("tag".to_owned(), number.to_string())];
             let tagged = next
-                .set_tags(bucket(), &key(name), None, tags.clone())
+                .set_tags(bucket(), &key(name), None, tags.clone(), None)
                 .await;
             assert_eq!(tagged, Ok(written.version));
             assert_eq!(find(one, name).await.unwrap().metadata.tags, tags);

@@ -103,7 +103,9 @@ async fn retain(store: &Store, mode: RetentionMode) -> Result<VersionId, Error> 
         }),
         bypass_governance: false,
     };
-    store.set_retention(bucket(), &key("k"), None, change).await
+    store
+        .set_retention(bucket(), &key("k"), None, change, None)
+        .await
 }
 
 /// Deletes a version, from a node whose clock is years ahead.
@@ -114,6 +116,7 @@ async fn remove(store: &Store, version: VersionId, bypass_governance: bool) -> O
         preconditions: Preconditions::Unconditional,
         now: day(9_999),
         bypass_governance,
+        context: None,
     };
     store.delete(bucket(), &key("k"), &delete).await.err()
 }

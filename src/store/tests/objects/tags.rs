@@ -16,7 +16,9 @@ fn pairs(value: &str) -> Vec<(String, String)> {
 }
 
 async fn tag(store: &Store, id: Option<VersionId>, value: &str) -> Result<VersionId, Error> {
-    store.set_tags(bucket(), &key("k"), id, pairs(value)).await
+    store
+        .set_tags(bucket(), &key("k"), id, pairs(value), None)
+        .await
 }
 
 async fn tags(store: &Store) -> Vec<(String, String)> {

@@ -113,6 +113,7 @@ pub(crate) fn complete_params(
         parts,
         checksum: None,
         now: now(),
+        context: None,
     }
 }
 

@@ -1,0 +1,282 @@
+//! The rules and targets of the durable queue, and its oracle: every committed change is delivered,
+//! and the first deliveries of a key are in order.
+//!
+//! Every change of every workload goes to two targets. One is unreliable. The other is down until
+//! all faults, rebuilds and pool moves have ended, so its entries must survive them all.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use cluster_state::FormatLevel;
+use drive::{Fault, MemoryDrive};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use store::{
+    BacklogLimit, Change, DeliveryLimits, DeliveryOutcome, HealDepth, NewEntry, QueueConsumer,
+    QueueRules, QueuedEntry, Store, TargetId, WhenFull,
+};
+use tokio::time::{sleep, timeout};
+use types::{BucketId, RecordKind, SequenceNumber};
+
+use crate::clients::key;
+use crate::net::{Net, Process};
+use crate::rng::Rng;
+use crate::transport::node_id;
+use crate::world::World;
+
+const UNRELIABLE: TargetId = TargetId(1);
+const DOWN: TargetId = TargetId(2);
+/// How long the queue may take to deliver everything once the targets work.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(200);
+/// The number of extra heal scans after which no entry may be left on a drive.
+const CLEANUP_SCANS_MAX: usize = 3;
+
+/// A change for which a leaseholder created entries.
+#[derive(Debug)]
+struct Event {
+    key: (BucketId, String),
+    seq: SequenceNumber,
+    is_committed: bool,
+    /// For each target that has received it, the position of its first delivery among all.
+    first_deliveries: BTreeMap<TargetId, usize>,
+}
+
+/// All changes and deliveries of a run.
+#[derive(Default)]
+pub(crate) struct QueueOracle {
+    /// In the order of their creation, which is the order of the committed changes of a key.
+    events: Mutex<Vec<Event>>,
+    deliveries: Mutex<usize>,
+    targets_work: AtomicBool,
+}
+
+impl QueueRules for QueueOracle {
+    fn has_rules(&self, _: BucketId) -> bool {
+        true
+    }
+
+    fn entries_for(&self, change: &Change<'_>) -> Vec<NewEntry> {
+        let mut events = self.events.lock();
+        let entry = |target| NewEntry {
+            target,
+            payload: events.len().to_string().into(),
+            limit: BacklogLimit {
+                entries_max: u64::MAX,
+                when_full: WhenFull::Refuse,
+            },
+        };
+        let entries = [UNRELIABLE, DOWN].map(entry).into();
+        events.push(Event {
+            key: (change.bucket, change.key.to_owned()),
+            seq: change.header.seq,
+            is_committed: false,
+            first_deliveries: BTreeMap::new(),
+        });
+        entries
+    }
+
+    fn on_committed(&self, change: &Change<'_>) {
+        let id = ((change.bucket, change.key.to_owned()), change.header.seq);
+        let mut events = self.events.lock();
+        let event = events
+            .iter_mut()
+            .rfind(|it| (&it.key, it.seq) == (&id.0, id.1));
+        event
+            .expect("a change committed without entries")
+            .is_committed = true;
+    }
+
+    fn target_name(&self, target: TargetId) -> Option<String> {
+        Some(format!("{target:?}"))
+    }
+}
+
+/// One process's connection to a target.
+struct SimTarget {
+    id: TargetId,
+    oracle: Arc<QueueOracle>,
+    net: Arc<Net>,
+    local: Process,
+    rng: Mutex<Rng>,
+}
+
+impl SimTarget {
+    /// The unreliable target may fail before or after it has received the entry.
+    fn receive(&self, entry: &QueuedEntry) -> DeliveryOutcome {
+        let works = self.oracle.targets_work.load(Ordering::Relaxed);
+        let draw = if works { 9 } else { self.rng.lock().below(10) };
+        if !works && self.id == DOWN || draw == 0 {
+            return DeliveryOutcome::Unavailable("down".into());
+        }
+        if draw == 1 {
+            return DeliveryOutcome::Retry("failed".into());
+        }
+        let number: usize = str::from_utf8(&entry.payload).unwrap().parse().unwrap();
+        let (mut events, mut deliveries) =
+            (self.oracle.events.lock(), self.oracle.deliveries.lock());
+        assert_eq!(
+            events[number].key,
+            (entry.bucket, entry.key.as_str().to_owned())
+        );
+        tracing::debug!(at = ?self.net.elapsed(), node = self.local.node, "{:?} received {:?}", self.id, events[number]);
+        events[number]
+            .first_deliveries
+            .entry(self.id)
+            .or_insert(*deliveries);
+        *deliveries += 1;
+        match draw {
+            2 => DeliveryOutcome::Retry("the acknowledgement was lost".into()),
+            _ => DeliveryOutcome::Delivered,
+        }
+    }
+}
+
+impl QueueConsumer for SimTarget {
+    fn limits(&self) -> DeliveryLimits {
+        DeliveryLimits {
+            batch_len: 2,
+            concurrency: 3,
+        }
+    }
+
+    fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>> {
+        Box::pin(async move {
+            let delay = self.rng.lock().millis(0, 100);
+            sleep(delay).await;
+            self.net.wait_runnable(self.local).await;
+            entries.iter().map(|entry| self.receive(entry)).collect()
+        })
+    }
+}
+
+/// Connects a store to the targets, and returns the task of its queue.
+pub(crate) fn start(world: &World, local: Process, store: &Store) -> BoxFuture<'static, ()> {
+    store.queue().set_rules(vec![Arc::clone(&world.queue) as _]);
+    for id in [UNRELIABLE, DOWN] {
+        let target = SimTarget {
+            id,
+            oracle: Arc::clone(&world.queue),
+            net: Arc::clone(&world.net),
+            local,
+            rng: Mutex::new(Rng::new(world.plan.seed, 1_000 * id.0 + local.start)),
+        };
+        store.queue().set_consumer(id, Some(Arc::new(target)));
+    }
+    store.queue().run()
+}
+
+/// Raises the format level on all nodes, so that every later change has entries.
+pub(crate) async fn enable(world: &World) {
+    let level = FormatLevel::DATA_SERVICES;
+    let cluster_state = world.cluster_state(0).unwrap();
+    let levels = (0..world.plan.nodes).map(|node| (node_id(node), 1..=level.0));
+    let raised = cluster_state.raise_format_level(level, levels.collect());
+    raised.await.unwrap();
+    let has_level = |node| world.cluster_state(node).unwrap().view().format_level == level;
+    world
+        .wait_until(|| (0..world.plan.nodes).all(has_level))
+        .await;
+}
+
+/// Checks a healed cluster. After a power cut, only the drives with the first R indices of
+/// `preferred` stay online. The backlog must be delivered from them, and then leave no trace.
+pub(crate) async fn check(
+    world: &Arc<World>,
+    preferred: impl Iterator<Item = usize>,
+) -> Result<(), String> {
+    if !world.plan.queue {
+        return Ok(());
+    }
+    let online: BTreeSet<_> = preferred.take(world.plan.geometry.read_quorum()).collect();
+    let offline = world.bays.iter().flatten();
+    let offline = offline.filter(|bay| !online.contains(&bay.drive_index));
+    let offline: Vec<MemoryDrive> = offline.map(|bay| bay.drive()).collect();
+    (0..world.plan.nodes).for_each(|node| world.kill(node));
+    offline
+        .iter()
+        .for_each(|it| it.inject_fault(Fault::Offline));
+    world.queue.targets_work.store(true, Ordering::Relaxed);
+    (0..world.plan.nodes).for_each(|node| world.start(node));
+    let delivered = world.wait_until(|| world.queue.check_delivered().is_ok());
+    let _ = timeout(DRAIN_TIMEOUT, delivered).await;
+    world.queue.check_delivered()?;
+    world.queue.check_order()?;
+    offline.iter().for_each(|it| it.clear_fault(Fault::Offline));
+    check_cleaned_up(world).await?;
+    check_versions_reported(world)
+}
+
+/// Checks that heal scans remove the delivered entries from the drives that were offline.
+async fn check_cleaned_up(world: &World) -> Result<(), String> {
+    let mut left = Vec::new();
+    for _ in 0..CLEANUP_SCANS_MAX {
+        world.wait_until(|| world.is_fully_serving()).await;
+        sleep(Duration::from_secs(10)).await;
+        for services in world.serving() {
+            let mut scan = services.store.healer().scan(HealDepth::Records, None);
+            while scan.step().await {}
+        }
+        let bays = world.bays.iter().flatten();
+        left = bays.flat_map(|bay| bay.drive().queue_entries()).collect();
+        if left.is_empty() {
+            return Ok(());
+        }
+    }
+    Err(format!("queue entries are left on the drives: {left:?}"))
+}
+
+/// Checks that the targets know of every version that exists, even if its write was interrupted.
+fn check_versions_reported(world: &World) -> Result<(), String> {
+    let events = world.queue.events.lock();
+    for (number, set) in
+        (0..world.plan.keys).flat_map(|it| world.bays.iter().map(move |set| (it, set)))
+    {
+        let mut records = world.records(&set[0].drive(), number).unwrap_or_default();
+        records.sort_by_key(|it| (it.header.version, std::cmp::Reverse(it.header.seq)));
+        records.dedup_by_key(|it| it.header.version);
+        let id = (world.bucket(), key(number).as_str().to_owned());
+        for header in records.iter().map(|record| record.header) {
+            let mut created = events
+                .iter()
+                .filter(|it| it.key == id && it.seq == header.created_seq);
+            if header.kind != RecordKind::Tombstone
+                && !created.any(|it| it.first_deliveries.len() == 2)
+            {
+                return Err(format!(
+                    "a target has not received a version of key {number}: {header:?}"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+impl QueueOracle {
+    fn check_delivered(&self) -> Result<(), String> {
+        let events = self.events.lock();
+        match events
+            .iter()
+            .find(|it| it.is_committed && it.first_deliveries.len() < 2)
+        {
+            Some(event) => Err(format!("a committed change was not delivered: {event:?}")),
+            None => Ok(()),
+        }
+    }
+
+    fn check_order(&self) -> Result<(), String> {
+        let (events, mut previous) = (self.events.lock(), BTreeMap::new());
+        for event in events.iter().filter(|event| event.is_committed) {
+            let Some(earlier) = previous.insert(&event.key, event) else {
+                continue;
+            };
+            let is_later = |(target, position)| earlier.first_deliveries[target] < position;
+            let deliveries = event.first_deliveries.iter();
+            if earlier.seq >= event.seq || !deliveries.map(|(id, at)| (id, *at)).all(is_later) {
+                return Err(format!("{event:?} overtook {earlier:?}"));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,246 @@
+//! The interface of the durable queue: the rules that fill it, the consumers that drain it, and its
+//! statistics.
+
+use std::future::ready;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use types::{BucketId, ObjectKey, RecordHeader, Timestamp};
+
+use crate::encoding::digest::md5_of;
+use crate::record::metadata::ObjectMetadata;
+
+/// Identifies a delivery target. It is stored in each of the target's entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+pub struct TargetId(pub u64);
+
+impl TargetId {
+    /// Derives an ID from a unique name, such as an ARN. All releases derive the same one.
+    pub fn from_name(name: &str) -> Self {
+        let digest = md5_of(name.as_bytes());
+        Self(digest.first_chunk().map_or(0, |it| u64::from_be_bytes(*it)))
+    }
+}
+
+/// What caused a change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum ChangeOrigin {
+    /// An ordinary S3 request.
+    #[default]
+    Client,
+    /// Replication from another site.
+    Replica,
+    /// A migration from another deployment.
+    Import,
+    /// A lifecycle rule.
+    Lifecycle,
+}
+
+/// The request that caused a change. Its texts are empty if there was none.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct EventContext {
+    /// What caused the change.
+    pub origin: ChangeOrigin,
+    /// The S3 operation, such as `PutObject`.
+    pub operation: String,
+    /// The caller's access key. Empty for an anonymous request.
+    pub principal: String,
+    /// The client's IP address.
+    pub source_ip: String,
+    /// The `Host` header, truncated to 256 bytes.
+    pub host: String,
+    /// The value of `x-amz-request-id` in the response.
+    pub request_id: String,
+    /// The `User-Agent` header, truncated to 256 bytes.
+    pub user_agent: String,
+    /// Wall-clock time at which the change was requested. Not used for ordering.
+    pub time: Option<Timestamp>,
+}
+
+/// The effect of a change on an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ChangeKind {
+    /// A version was written.
+    Created,
+    /// A delete marker was written.
+    DeleteMarkerCreated,
+    /// A version or delete marker was removed, including the object of an unversioned bucket.
+    VersionDeleted,
+    /// The tags of a version were replaced or removed.
+    TagsChanged,
+    /// The retention of a version was replaced or removed.
+    RetentionChanged,
+    /// A legal hold was placed or lifted.
+    LegalHoldChanged,
+}
+
+/// A change to an object, as its leaseholder commits it.
+#[derive(Debug, Clone, Copy)]
+pub struct Change<'a> {
+    /// The object's bucket.
+    pub bucket: BucketId,
+    /// The object key.
+    pub key: &'a str,
+    /// The effect.
+    pub kind: ChangeKind,
+    /// The header of the new record. Its `seq` orders the changes of the key.
+    pub header: &'a RecordHeader,
+    /// The metadata of the new record, or of the removed version if that is readable. `None` for a
+    /// new delete marker.
+    pub metadata: Option<&'a ObjectMetadata>,
+    /// The header of the removed version, for [`ChangeKind::VersionDeleted`].
+    pub removed: Option<&'a RecordHeader>,
+    /// The request that caused the change.
+    pub context: &'a EventContext,
+}
+
+/// What happens to a change whose target has a full backlog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WhenFull {
+    /// The change fails with [`Cause::QueueFull`](crate::Cause::QueueFull).
+    Refuse,
+    /// The change succeeds without an entry. It is counted, and reported through
+    /// [`QueueConsumer::handle_overflow`].
+    Drop,
+}
+
+/// The bound on a target's backlog.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BacklogLimit {
+    /// The number of pending entries at which the backlog of one node is full. Deletions may use
+    /// twice as many, unless a lifecycle rule causes them.
+    pub entries_max: u64,
+    /// What happens to further changes.
+    pub when_full: WhenFull,
+}
+
+/// An entry to commit together with a change.
+#[derive(Debug, Clone)]
+pub struct NewEntry {
+    /// The target to deliver it to.
+    pub target: TargetId,
+    /// The content for the consumer, at most 64 KiB. It is stored on every drive of the set, and
+    /// outlives the object and its bucket.
+    pub payload: Bytes,
+    /// The bound on the target's backlog.
+    pub limit: BacklogLimit,
+}
+
+/// Selects the targets that must receive a change. No method may block: the caller holds the key's
+/// lock.
+pub trait QueueRules: Send + Sync + 'static {
+    /// Returns whether the changes of a bucket are of interest. Called for every change.
+    fn has_rules(&self, bucket: BucketId) -> bool;
+
+    /// Returns the entries to commit with a change, at most one per target.
+    fn entries_for(&self, change: &Change<'_>) -> Vec<NewEntry>;
+
+    /// Reports a committed change. This is best effort: it is skipped if the request ends first.
+    fn on_committed(&self, _change: &Change<'_>) {}
+
+    /// Returns the name of a target, or `None` if it is not configured. The entries of a target
+    /// that no rules name are removed.
+    fn target_name(&self, target: TargetId) -> Option<String>;
+}
+
+/// An entry that is being delivered.
+#[derive(Debug, Clone)]
+pub struct QueuedEntry {
+    /// The object's bucket, which may have been deleted since.
+    pub bucket: BucketId,
+    /// The object key.
+    pub key: ObjectKey,
+    /// Wall-clock time of the change.
+    pub queued_at: Timestamp,
+    /// How often its delivery ended in [`DeliveryOutcome::Retry`] under the current lease.
+    pub attempts: u32,
+    /// The content of [`NewEntry::payload`].
+    pub payload: Bytes,
+}
+
+/// The result of delivering one entry. The texts are logged and shown to operators.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DeliveryOutcome {
+    /// The target has acknowledged the entry.
+    Delivered,
+    /// The target is down. All of its deliveries pause.
+    Unavailable(String),
+    /// This entry failed and is tried again later. Only the later entries of its key wait.
+    Retry(String),
+    /// The entry can never be delivered. It is removed.
+    Rejected(String),
+}
+
+/// How many entries one node passes to a consumer at a time.
+#[derive(Debug, Clone, Copy)]
+pub struct DeliveryLimits {
+    /// The maximum number of entries per call.
+    pub batch_len: usize,
+    /// The maximum number of concurrent calls.
+    pub concurrency: usize,
+}
+
+/// Delivers the entries of one target.
+pub trait QueueConsumer: Send + Sync + 'static {
+    /// Returns the limits for calls of [`Self::deliver`].
+    fn limits(&self) -> DeliveryLimits;
+
+    /// Delivers entries and returns their outcomes in the same order. An entry without one is
+    /// retried.
+    ///
+    /// All entries in flight have different keys. The queue sets no deadline.
+    fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>>;
+
+    /// Reports that committed changes have no entry because of [`WhenFull::Drop`]. The call is
+    /// repeated, on another node if necessary, until it returns `true`.
+    fn handle_overflow(&self) -> BoxFuture<'_, bool> {
+        Box::pin(ready(true))
+    }
+}
+
+/// The backlog of a target, and its counters since the process started.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct TargetStats {
+    /// The target.
+    pub target: TargetId,
+    /// Its name. Empty if it has been removed.
+    pub name: String,
+    /// Entries that are waiting or in flight.
+    pub pending: u64,
+    /// When the oldest of them was queued, rounded down to a second.
+    pub oldest: Option<Timestamp>,
+    /// Entries that the target has acknowledged.
+    pub delivered: u64,
+    /// Failed attempts, which are repeated.
+    pub failed: u64,
+    /// Entries that can never be delivered.
+    pub rejected: u64,
+    /// Entries that did not fit in the backlog or were purged.
+    pub dropped: u64,
+    /// Changes that failed because the backlog was full.
+    pub refused: u64,
+    /// Whether deliveries pause because the target is down.
+    pub is_unavailable: bool,
+    /// The cause of the last failed attempt or rejected entry.
+    pub last_error: Option<String>,
+}
+
+impl TargetStats {
+    /// Adds the statistics of another node.
+    pub(crate) fn merge(&mut self, other: Self) {
+        if self.name.is_empty() {
+            (self.target, self.name) = (other.target, other.name);
+        }
+        self.pending += other.pending;
+        self.oldest = self.oldest.into_iter().chain(other.oldest).min();
+        self.delivered += other.delivered;
+        self.failed += other.failed;
+        self.rejected += other.rejected;
+        self.dropped += other.dropped;
+        self.refused += other.refused;
+        if self.last_error.is_none() || other.is_unavailable {
+            self.last_error = other.last_error;
+        }
+        self.is_unavailable |= other.is_unavailable;
+    }
+}

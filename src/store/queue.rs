@@ -1,0 +1,154 @@
+//! The durable queue: delivers the entries that were committed together with changes
+//! (`docs/internals/event-queue.md`).
+
+mod delivery;
+mod drives;
+mod supervisor;
+pub(crate) mod sync;
+
+use std::sync::Arc;
+
+use drive::QueueEntryId;
+use futures_util::future::{join, join_all};
+use placement::Location;
+use quorum::{ProtocolRule, is_rule_disabled};
+use tokio::sync::Mutex;
+use types::Slot;
+
+use crate::pools::{KeySets, Pools};
+use crate::protocol::queue::{TargetId, TargetStats};
+use crate::record::location::SlotMask;
+use crate::set::ErasureSet;
+use crate::set::backlog::{Backlog, BacklogState};
+
+/// The durable queue of a store.
+pub(crate) struct DurableQueue {
+    sets: Vec<Arc<ErasureSet>>,
+    pools: Arc<Pools>,
+    pub(crate) backlog: Arc<Backlog>,
+    /// Held for a set while its entries are scanned or removed. A scan would otherwise load an entry
+    /// again that was delivered meanwhile.
+    set_locks: Vec<Mutex<()>>,
+}
+
+/// Releases the consumers when the queue stops, because they usually refer to the store.
+struct ConsumersGuard(Arc<Backlog>);
+
+impl Drop for ConsumersGuard {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        let targets = state.targets.values_mut();
+        let consumers: Vec<_> = targets.map(|target| target.consumer.take()).collect();
+        drop(state);
+        drop(consumers);
+    }
+}
+
+impl DurableQueue {
+    pub(crate) fn new(sets: &[Arc<ErasureSet>], pools: &Arc<Pools>, backlog: Arc<Backlog>) -> Self {
+        Self {
+            sets: sets.to_vec(),
+            pools: Arc::clone(pools),
+            backlog,
+            set_locks: sets.iter().map(|_| Mutex::new(())).collect(),
+        }
+    }
+
+    /// Loads, delivers and removes entries. Runs forever.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let _consumers = ConsumersGuard(Arc::clone(&self.backlog));
+        let sets = join_all(self.sets.iter().map(|set| self.maintain_set(set)));
+        join(sets, join(self.run_deliveries(), self.supervise_targets())).await;
+    }
+
+    /// Returns the sets that may store an entry. The last is its home: the set of the pool that owns
+    /// its slot.
+    fn sets_of(&self, id: &QueueEntryId) -> impl Iterator<Item = &Arc<ErasureSet>> + use<'_> {
+        let location = Location::from_key_hash(id.change.slot, id.change.key_hash);
+        let numbers = match self.pools.key_sets(&location) {
+            Some(KeySets::Stable(home)) => [None, Some(home)],
+            Some(KeySets::Migrating { source, target }) => [Some(source), Some(target)],
+            None => [None, None],
+        };
+        numbers
+            .into_iter()
+            .filter_map(|number| self.sets.get(number?))
+    }
+
+    /// Returns whether the pool of a set may store entries of a slot.
+    fn stores_slot(&self, set: &ErasureSet, slot: Slot) -> bool {
+        let owner = self.pools.slot_pool(slot);
+        owner.pool == set.pool || owner.migrating_from == Some(set.pool)
+    }
+
+    /// Returns whether the backlog has all pending entries of an entry's key.
+    fn is_key_loaded(&self, state: &BacklogState, id: &QueueEntryId) -> bool {
+        let mut sets = self.sets_of(id).peekable();
+        sets.peek().is_some() && sets.all(|set| state.is_loaded(id.change.slot, set.number))
+    }
+
+    /// Returns whether this process may deliver the oldest entry of a key.
+    fn is_deliverable(&self, state: &BacklogState, id: &QueueEntryId) -> bool {
+        (self.is_key_loaded(state, id) || is_rule_disabled(ProtocolRule::QueueLoadsBeforeDelivery))
+            && self
+                .sets_of(id)
+                .all(|it| it.leaseholder.holds(id.change.slot))
+    }
+
+    /// Removes an entry from the backlog, and soon from the drives.
+    fn remove_entry(&self, state: &mut BacklogState, id: QueueEntryId) {
+        state.target(TargetId(id.target)).remove(&id);
+        for set in self.sets_of(&id) {
+            state.remove_later(set.number, id);
+        }
+    }
+
+    /// Removes the pending entries of a target. Returns their number, and the slots in which none
+    /// can remain. The overflow markers stay, unless the target has been removed.
+    pub(crate) async fn purge(&self, target: TargetId, is_removed: bool) -> (u64, SlotMask) {
+        let (purged, slots) = {
+            let mut state = self.backlog.state.lock();
+            let is_loaded = |slot: &Slot| {
+                let mut sets = self.sets.iter().filter(|set| self.stores_slot(set, *slot));
+                sets.all(|set| state.is_loaded(*slot, set.number))
+            };
+            let slots = (0..Slot::COUNT).map(Slot::new).filter(is_loaded).collect();
+            let backlog = state.target(target);
+            let purged = backlog.len();
+            backlog.stats.dropped += purged;
+            for id in backlog.ids(is_removed) {
+                self.remove_entry(&mut state, id);
+            }
+            (purged, slots)
+        };
+        if purged > 0 {
+            let (target, entries) = (self.backlog.describe(target), purged);
+            tracing::warn!(target, entries, "purged undelivered queue entries");
+        }
+        self.flush().await;
+        (purged, slots)
+    }
+
+    /// Removes the delivered entries from the drives now.
+    pub(crate) async fn flush(&self) {
+        join_all(self.sets.iter().map(|set| self.flush_set(set))).await;
+    }
+
+    /// Returns the statistics of the targets that are configured or have entries.
+    pub(crate) fn stats(&self) -> Vec<TargetStats> {
+        let snapshots: Vec<_> = {
+            let state = self.backlog.state.lock();
+            let targets = state.targets.iter();
+            targets.map(|(id, it)| (*id, it.snapshot())).collect()
+        };
+        let with_name = |(target, stats): (TargetId, TargetStats)| {
+            let name = self.backlog.target_name(target);
+            (name.is_some() || stats.pending > 0).then(|| TargetStats {
+                target,
+                name: name.unwrap_or_default(),
+                ..stats
+            })
+        };
+        snapshots.into_iter().filter_map(with_name).collect()
+    }
+}

@@ -1,0 +1,248 @@
+//! Passes pending entries to their consumers, and applies the outcomes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drive::QueueEntryId;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+use types::ObjectKey;
+
+use crate::protocol::queue::{DeliveryOutcome, QueueConsumer, QueuedEntry, TargetId};
+use crate::queue::DurableQueue;
+use crate::queue::drives::read_bodies;
+use crate::set::backlog::decode_body;
+use crate::set::backlog::target::PendingEntry;
+use crate::set::fences::confirm_fence;
+
+/// How long the scheduler sleeps if nothing is due.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+
+/// One call of a consumer. Dropping it applies the outcomes, so that a consumer that panics blocks
+/// no key.
+struct Delivery {
+    queue: Arc<DurableQueue>,
+    target: TargetId,
+    consumer: Arc<dyn QueueConsumer>,
+    entries: Vec<(QueueEntryId, PendingEntry)>,
+    /// The outcomes so far, by index into `entries`.
+    outcomes: Vec<Option<DeliveryOutcome>>,
+}
+
+impl DurableQueue {
+    /// Starts deliveries whenever entries are ready. Runs forever.
+    pub(super) async fn run_deliveries(self: &Arc<Self>) {
+        let mut tasks = JoinSet::new();
+        loop {
+            let (deliveries, next_due) = self.take_deliveries();
+            for delivery in deliveries {
+                tasks.spawn(delivery.run());
+            }
+            let _ = timeout_at(next_due, self.backlog.wake.notified()).await;
+            while tasks.try_join_next().is_some() {}
+        }
+    }
+
+    /// Returns the deliveries that can start, and when the next pause or delay ends.
+    fn take_deliveries(self: &Arc<Self>) -> (Vec<Delivery>, Instant) {
+        let (now, mut deliveries) = (Instant::now(), Vec::new());
+        let mut next_due = now + IDLE_INTERVAL;
+        let mut state = self.backlog.state.lock();
+        // Taken out, because the check of an entry reads the rest of the state.
+        let mut targets = std::mem::take(&mut state.targets);
+        for (target, backlog) in &mut targets {
+            while let Some(entries) = backlog.take_batch(now, |id| self.is_deliverable(&state, id))
+                && let Some((consumer, _)) = &backlog.consumer
+            {
+                let delivery = Delivery {
+                    queue: Arc::clone(self),
+                    target: *target,
+                    consumer: Arc::clone(consumer),
+                    outcomes: vec![None; entries.len()],
+                    entries,
+                };
+                deliveries.push(delivery);
+            }
+            next_due = backlog
+                .next_due(now)
+                .map_or(next_due, |it| it.min(next_due));
+        }
+        state.targets = targets;
+        (deliveries, next_due)
+    }
+
+    /// Reads entries from the drives. Returns their bodies, and the entries that no longer exist.
+    async fn fetch_bodies(
+        &self,
+        ids: Vec<QueueEntryId>,
+    ) -> (BTreeMap<QueueEntryId, Bytes>, BTreeSet<QueueEntryId>) {
+        let mut by_sets: BTreeMap<Vec<usize>, Vec<QueueEntryId>> = BTreeMap::new();
+        for id in ids {
+            let numbers = self.sets_of(&id).map(|set| set.number).collect();
+            by_sets.entry(numbers).or_default().push(id);
+        }
+        let (mut bodies, mut lost) = (BTreeMap::new(), BTreeSet::new());
+        for (numbers, ids) in by_sets {
+            // The home set is read last, because an entry may be moving there.
+            let sets: Vec<_> = numbers.iter().filter_map(|it| self.sets.get(*it)).collect();
+            let mut is_conclusive = !sets.is_empty();
+            for set in &sets {
+                is_conclusive &= read_bodies(set, &ids, &mut bodies).await;
+            }
+            for id in ids.into_iter().filter(|id| !bodies.contains_key(id)) {
+                // A later leaseholder may have delivered or moved the entry.
+                for set in &sets {
+                    is_conclusive &= match set.leaseholder.lease(id.change.slot) {
+                        Ok(lease) => confirm_fence(set, lease.fence).await.is_ok(),
+                        Err(_) => false,
+                    };
+                }
+                let is_same_sets = self.sets_of(&id).map(|it| it.number).eq(numbers.clone());
+                lost.extend((is_conclusive && is_same_sets).then_some(id));
+            }
+        }
+        (bodies, lost)
+    }
+}
+
+impl Delivery {
+    async fn run(mut self) {
+        let uncached = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| entry.body.is_none());
+        let uncached: Vec<_> = uncached.map(|(id, _)| *id).collect();
+        let (mut bodies, lost) = match uncached.is_empty() {
+            true => Default::default(),
+            false => Box::pin(self.queue.fetch_bodies(uncached)).await,
+        };
+        let mut batch = Vec::with_capacity(self.entries.len());
+        for ((id, entry), outcome) in self.entries.iter_mut().zip(&mut self.outcomes) {
+            entry.body = entry.body.take().or_else(|| bodies.remove(id));
+            match to_queued_entry(id, entry) {
+                Some(entry) => batch.push(entry),
+                None if entry.body.is_some() || lost.contains(id) => {
+                    let reason = "the entry is malformed or missing from the drives";
+                    *outcome = Some(DeliveryOutcome::Rejected(reason.into()));
+                }
+                None => {
+                    let reason = "failed to read the entry from the drives";
+                    *outcome = Some(DeliveryOutcome::Retry(reason.into()));
+                }
+            }
+        }
+        if !batch.is_empty() {
+            let outcomes = self.consumer.deliver(&batch).await;
+            let open = self.outcomes.iter_mut().filter(|it| it.is_none());
+            open.zip(outcomes)
+                .for_each(|(it, outcome)| *it = Some(outcome));
+        }
+    }
+
+    /// Updates the backlog. Returns the target's availability if that changed, and the indices of
+    /// the entries whose failure is to be logged.
+    fn apply_outcomes(&self) -> (Option<bool>, Vec<usize>) {
+        let (now, mut state) = (Instant::now(), self.queue.backlog.state.lock());
+        let (mut is_available, mut to_log) = (None, Vec::new());
+        for (index, ((id, _), outcome)) in self.entries.iter().zip(&self.outcomes).enumerate() {
+            if let Some(DeliveryOutcome::Delivered | DeliveryOutcome::Rejected(_)) = outcome {
+                self.queue.remove_entry(&mut state, *id);
+            }
+            let backlog = state.target(self.target);
+            match outcome {
+                Some(DeliveryOutcome::Delivered) => backlog.stats.delivered += 1,
+                Some(DeliveryOutcome::Rejected(_)) => backlog.stats.rejected += 1,
+                _ => backlog.stats.failed += 1,
+            }
+            if let Some(reason) = failure_reason(outcome.as_ref()) {
+                backlog.stats.last_error = Some(reason.to_owned());
+            }
+            if let Some(DeliveryOutcome::Retry(_)) | None = outcome {
+                to_log.extend(backlog.retry_later(id, now).then_some(index));
+                continue;
+            }
+            backlog.finish(id);
+            to_log.extend(matches!(outcome, Some(DeliveryOutcome::Rejected(_))).then_some(index));
+            let is_down = matches!(outcome, Some(DeliveryOutcome::Unavailable(_)));
+            is_available = Some(is_available.unwrap_or(true) && !is_down);
+        }
+        let backlog = state.target(self.target);
+        backlog.calls -= 1;
+        let changed = is_available.filter(|it| backlog.set_available(*it, now));
+        (changed, to_log)
+    }
+
+    fn log_availability(&self, is_available: bool) {
+        let target = self.queue.backlog.describe(self.target);
+        let mut outcomes = self.outcomes.iter().flatten();
+        let error =
+            failure_reason(outcomes.find(|it| matches!(it, DeliveryOutcome::Unavailable(_))));
+        match is_available {
+            true => tracing::info!(target, "queue target is available again"),
+            false => tracing::warn!(
+                target,
+                error,
+                "queue target is unavailable; entries are kept"
+            ),
+        }
+    }
+
+    fn log_failure(&self, index: usize) -> Option<()> {
+        let ((_, entry), outcome) = (self.entries.get(index)?, self.outcomes.get(index)?);
+        let target = self.queue.backlog.describe(self.target);
+        let record_key = entry.body.as_ref().and_then(decode_body);
+        let set = self.queue.sets.first()?;
+        let object = record_key.map(|(record_key, _)| set.object_name(&record_key));
+        let error = failure_reason(outcome.as_ref());
+        match outcome {
+            Some(DeliveryOutcome::Rejected(_)) => {
+                tracing::error!(target, object, error, "dropped undeliverable queue entry");
+            }
+            _ => tracing::warn!(
+                target,
+                object,
+                error,
+                "failed to deliver queue entry; will retry"
+            ),
+        }
+        Some(())
+    }
+}
+
+impl Drop for Delivery {
+    fn drop(&mut self) {
+        let (availability, to_log) = self.apply_outcomes();
+        self.queue.backlog.wake.notify_one();
+        if let Some(is_available) = availability {
+            self.log_availability(is_available);
+        }
+        // A delivery without any outcome was cancelled by a shutdown.
+        if self.outcomes.iter().any(Option::is_some) {
+            for index in to_log {
+                self.log_failure(index);
+            }
+        }
+    }
+}
+
+fn failure_reason(outcome: Option<&DeliveryOutcome>) -> Option<&str> {
+    match outcome? {
+        DeliveryOutcome::Delivered => None,
+        DeliveryOutcome::Unavailable(reason)
+        | DeliveryOutcome::Retry(reason)
+        | DeliveryOutcome::Rejected(reason) => Some(reason),
+    }
+}
+
+fn to_queued_entry(id: &QueueEntryId, entry: &PendingEntry) -> Option<QueuedEntry> {
+    let (record_key, payload) = decode_body(entry.body.as_ref()?)?;
+    Some(QueuedEntry {
+        bucket: record_key.bucket(),
+        key: ObjectKey::parse(std::str::from_utf8(record_key.key()).ok()?).ok()?,
+        queued_at: id.queued_at,
+        attempts: entry.attempts,
+        payload,
+    })
+}

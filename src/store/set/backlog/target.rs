@@ -1,0 +1,299 @@
+//! The backlog of one target, and the schedule of its deliveries.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drive::QueueEntryId;
+use tokio::time::Instant;
+use types::{Slot, Timestamp};
+
+use crate::protocol::queue::{DeliveryLimits, QueueConsumer, TargetStats};
+
+/// The total size of the bodies that stay in memory. Others are read from a drive for delivery.
+const CACHED_BYTES_MAX: usize = 16 << 20;
+/// The first and the longest pause after a target was unavailable.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The first and the longest delay before a failed entry is retried.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// A consumer and its limits.
+type Consumer = (Arc<dyn QueueConsumer>, DeliveryLimits);
+/// The slot and hash of an object key. Keys with equal hashes merely share one delivery order.
+type KeyId = (Slot, u64);
+
+fn key_of(id: &QueueEntryId) -> KeyId {
+    (id.change.slot, id.change.key_hash)
+}
+
+/// An entry that has not been delivered yet.
+#[derive(Clone)]
+pub(crate) struct PendingEntry {
+    /// `None` unless it is cached.
+    pub(crate) body: Option<Bytes>,
+    pub(crate) attempts: u32,
+}
+
+/// An overflow marker. It stands for the changes of its slot that were dropped while it was open.
+#[derive(Default)]
+struct OverflowMarker {
+    /// Cloned by each of those changes until its commit is decided.
+    commits: Arc<()>,
+    is_closed: bool,
+}
+
+/// The pause of a target that is unavailable.
+#[derive(Clone, Copy)]
+struct Pause {
+    length: Duration,
+    until: Instant,
+}
+
+impl Pause {
+    fn new(length: Duration, now: Instant) -> Self {
+        let until = now + length;
+        Self { length, until }
+    }
+}
+
+/// The pending entries of one target.
+#[derive(Default)]
+pub(crate) struct TargetBacklog {
+    entries: BTreeMap<QueueEntryId, PendingEntry>,
+    markers: BTreeMap<QueueEntryId, OverflowMarker>,
+    /// The number of entries by the second in which they were queued.
+    by_second: BTreeMap<u64, u64>,
+    cached_bytes: usize,
+    /// The keys that are in `ready`, in `delayed` or in flight.
+    scheduled: BTreeSet<KeyId>,
+    ready: VecDeque<KeyId>,
+    delayed: BTreeSet<(Instant, KeyId)>,
+    pause: Option<Pause>,
+    pub(crate) consumer: Option<Consumer>,
+    /// The number of running calls of the consumer.
+    pub(crate) calls: usize,
+    /// The counters and the last error.
+    pub(crate) stats: TargetStats,
+}
+
+impl TargetBacklog {
+    /// Returns the number of entries, without overflow markers.
+    pub(crate) fn len(&self) -> u64 {
+        self.entries.len() as u64
+    }
+
+    pub(crate) fn contains(&self, id: &QueueEntryId) -> bool {
+        self.entries.contains_key(id) || self.markers.contains_key(id)
+    }
+
+    /// Returns the IDs of all entries, with or without the overflow markers.
+    pub(crate) fn ids(&self, with_markers: bool) -> Vec<QueueEntryId> {
+        let markers = self.markers.keys().filter(|_| with_markers);
+        self.entries.keys().chain(markers).copied().collect()
+    }
+
+    /// Returns whether there are no entries, markers or running deliveries.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.entries.is_empty() && self.markers.is_empty() && self.calls == 0
+    }
+
+    /// Returns the statistics, without the target's ID and name.
+    pub(crate) fn snapshot(&self) -> TargetStats {
+        let oldest = self.by_second.keys().next();
+        TargetStats {
+            pending: self.len(),
+            oldest: oldest.map(|second| Timestamp::from_millis(second * 1000)),
+            is_unavailable: self.pause.is_some(),
+            ..self.stats.clone()
+        }
+    }
+
+    pub(super) fn insert(&mut self, id: QueueEntryId, body: Option<Bytes>) {
+        if id.is_overflow_marker {
+            self.markers.entry(id).or_default();
+        } else if !self.entries.contains_key(&id) {
+            let body = body.filter(|body| self.cached_bytes + body.len() <= CACHED_BYTES_MAX);
+            self.cached_bytes += body.as_ref().map_or(0, Bytes::len);
+            self.entries.insert(id, PendingEntry { body, attempts: 0 });
+            let second = id.queued_at.as_millis() / 1000;
+            *self.by_second.entry(second).or_default() += 1;
+            self.schedule(key_of(&id));
+        }
+    }
+
+    /// Removes an entry or marker from memory.
+    pub(crate) fn remove(&mut self, id: &QueueEntryId) {
+        let Some(entry) = self.entries.remove(id) else {
+            self.markers.remove(id);
+            return;
+        };
+        self.cached_bytes -= entry.body.map_or(0, |body| body.len());
+        let second = id.queued_at.as_millis() / 1000;
+        let count = self.by_second.entry(second).or_insert(1);
+        *count -= 1;
+        if *count == 0 {
+            self.by_second.remove(&second);
+        }
+    }
+
+    pub(super) fn forget_slot(&mut self, slot: Slot) {
+        let ids = in_slot(&self.entries, slot).map(|(id, _)| *id);
+        let markers = in_slot(&self.markers, slot).map(|(id, _)| *id);
+        let ids: Vec<_> = ids.chain(markers).collect();
+        ids.iter().for_each(|id| self.remove(id));
+    }
+
+    pub(super) fn schedule_slot(&mut self, slot: Slot) {
+        let keys = in_slot(&self.entries, slot).map(|(id, _)| key_of(id));
+        for key in keys.collect::<Vec<_>>() {
+            self.schedule(key);
+        }
+    }
+
+    fn schedule(&mut self, key: KeyId) {
+        if self.scheduled.insert(key) {
+            self.ready.push_back(key);
+        }
+    }
+
+    /// Returns the oldest entry of a key.
+    fn first_entry(&self, key: KeyId) -> Option<(&QueueEntryId, &PendingEntry)> {
+        let mut from = self
+            .entries
+            .range(QueueEntryId::first_of_key(key.0, key.1)..);
+        from.next().filter(|(id, _)| key_of(id) == key)
+    }
+
+    /// Drops the scheduled keys without entries, if lease changes or purges have left many.
+    pub(crate) fn compact(&mut self) {
+        if self.ready.len() + self.delayed.len() <= 2 * self.entries.len() {
+            return;
+        }
+        let delayed = std::mem::take(&mut self.delayed).into_iter();
+        for key in std::mem::take(&mut self.ready)
+            .into_iter()
+            .chain(delayed.map(|it| it.1))
+        {
+            self.release(key);
+        }
+    }
+
+    /// Replaces the consumer and returns its predecessor, whose pauses and delays end.
+    pub(crate) fn set_consumer(&mut self, consumer: Option<Consumer>) -> Option<Consumer> {
+        self.pause = None;
+        let delayed = std::mem::take(&mut self.delayed).into_iter();
+        self.ready.extend(delayed.map(|(_, key)| key));
+        std::mem::replace(&mut self.consumer, consumer)
+    }
+
+    /// Takes the entries for one call of the consumer, or returns `None` if no call can start. Each
+    /// must be passed to [`Self::finish`] or [`Self::retry_later`].
+    ///
+    /// A key that is not `is_deliverable` waits until its slot is scheduled again.
+    pub(crate) fn take_batch(
+        &mut self,
+        now: Instant,
+        is_deliverable: impl Fn(&QueueEntryId) -> bool,
+    ) -> Option<Vec<(QueueEntryId, PendingEntry)>> {
+        while let Some(&(_, key)) = self.delayed.first().filter(|(due, _)| *due <= now) {
+            self.delayed.pop_first();
+            self.ready.push_back(key);
+        }
+        let (_, limits) = self.consumer.as_ref()?;
+        if self.calls >= limits.concurrency.max(1) || self.pause.is_some_and(|it| now < it.until) {
+            return None;
+        }
+        let (batch_len, mut batch) = (limits.batch_len.max(1), Vec::new());
+        while batch.len() < batch_len
+            && let Some(key) = self.ready.pop_front()
+        {
+            match self.first_entry(key).filter(|(id, _)| is_deliverable(id)) {
+                Some((id, entry)) => batch.push((*id, entry.clone())),
+                None => drop(self.scheduled.remove(&key)),
+            }
+        }
+        if batch.is_empty() {
+            return None;
+        }
+        self.calls += 1;
+        // This call probes the target. The pause continues until a delivery succeeds.
+        let longer = |pause: Pause| Pause::new((pause.length * 2).min(PAUSE_MAX), now);
+        self.pause = self.pause.map(longer);
+        Some(batch)
+    }
+
+    /// Returns the next time after `now` at which a pause or delay ends.
+    pub(crate) fn next_due(&self, now: Instant) -> Option<Instant> {
+        let due = self.delayed.first().map(|(due, _)| *due);
+        let ends = due.into_iter().chain(self.pause.map(|pause| pause.until));
+        ends.filter(|end| *end > now).min()
+    }
+
+    /// Ends the flight of an entry. The oldest remaining entry of its key becomes ready.
+    pub(crate) fn finish(&mut self, id: &QueueEntryId) {
+        self.release(key_of(id));
+    }
+
+    fn release(&mut self, key: KeyId) {
+        match self.first_entry(key) {
+            Some(_) => self.ready.push_back(key),
+            None => drop(self.scheduled.remove(&key)),
+        }
+    }
+
+    /// Ends the flight of an entry that failed, and delays its key. Returns whether this was its
+    /// first failure.
+    pub(crate) fn retry_later(&mut self, id: &QueueEntryId, now: Instant) -> bool {
+        let Some(entry) = self.entries.get_mut(id) else {
+            self.finish(id);
+            return false;
+        };
+        let delay = RETRY_DELAY_MIN * (1 << entry.attempts.min(16));
+        entry.attempts = entry.attempts.saturating_add(1);
+        self.delayed
+            .insert((now + delay.min(RETRY_DELAY_MAX), key_of(id)));
+        entry.attempts == 1
+    }
+
+    /// Pauses or resumes all deliveries. Returns whether the target's availability changed.
+    pub(crate) fn set_available(&mut self, is_available: bool, now: Instant) -> bool {
+        let was_available = self.pause.is_none();
+        let pause = self.pause.unwrap_or(Pause::new(PAUSE_MIN, now));
+        self.pause = (!is_available).then_some(pause);
+        was_available != is_available
+    }
+
+    /// Lets an open overflow marker of the slot stand for one more change. The marker is not
+    /// reported while the result exists.
+    pub(crate) fn join_marker(&self, slot: Slot) -> Option<Arc<()>> {
+        let (_, marker) = in_slot(&self.markers, slot).find(|(_, it)| !it.is_closed)?;
+        Some(Arc::clone(&marker.commits))
+    }
+
+    /// Closes all overflow markers, and returns those whose changes are decided.
+    pub(crate) fn close_markers(&mut self) -> Vec<QueueEntryId> {
+        self.markers.values_mut().for_each(|it| it.is_closed = true);
+        let markers = self.markers.iter();
+        let decided = markers.filter(|(_, marker)| Arc::strong_count(&marker.commits) == 1);
+        decided.map(|(id, _)| *id).collect()
+    }
+
+    /// Opens markers again after a failed report, so that their number stays bounded.
+    pub(crate) fn reopen_markers(&mut self) {
+        self.markers
+            .values_mut()
+            .for_each(|it| it.is_closed = false);
+    }
+}
+
+/// Returns the items of one slot.
+pub(crate) fn in_slot<T>(
+    items: &BTreeMap<QueueEntryId, T>,
+    slot: Slot,
+) -> impl Iterator<Item = (&QueueEntryId, &T)> {
+    let from = items.range(QueueEntryId::first_of_key(slot, 0)..);
+    from.take_while(move |(id, _)| id.change.slot == slot)
+}

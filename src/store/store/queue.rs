@@ -1,0 +1,133 @@
+//! [`Queue`]: the entry points of the durable queue.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join};
+use proto::Convert;
+use tokio::time::{Instant, sleep};
+
+use crate::error::{Cause, Error};
+use crate::protocol::codec::decode_response;
+use crate::protocol::messages::{ForwardedRequest, ForwardedResponse};
+use crate::protocol::queue::{QueueConsumer, QueueRules, TargetId, TargetStats};
+use crate::record::location::SlotMask;
+use crate::store::Store;
+
+/// How long a purge waits for slots that are changing their leaseholder.
+const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
+const PURGE_RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// The durable queue of a store. Created by [`Store::queue`].
+///
+/// Each acknowledged change reaches each target that the rules select at least once. The first
+/// deliveries of a key's changes are in order. Duplicates are possible, and so are entries of
+/// changes that failed with [`Error::Unavailable`].
+#[derive(Clone, Copy)]
+pub struct Queue<'a> {
+    pub(super) store: &'a Store,
+}
+
+impl<'a> Queue<'a> {
+    /// Makes this process reject changes to objects until [`Self::set_rules`] is called. Other
+    /// nodes retry them for a few seconds.
+    pub fn require_rules(self) {
+        let backlog = &self.store.queue.backlog;
+        backlog.requires_rules.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets the rules that select the entries of each change. Call it once, before the first heal
+    /// scan: only then does a rebuild copy entries.
+    pub fn set_rules(self, rules: Vec<Arc<dyn QueueRules>>) {
+        self.store.queue.backlog.rules.get_or_init(|| rules);
+    }
+
+    /// Returns the task that loads, delivers and removes entries. It runs until it is dropped,
+    /// which also drops the consumers.
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(Arc::clone(&self.store.queue).run())
+    }
+
+    /// Adds, replaces or removes the consumer of a target. Its entries wait while it has none.
+    /// Running deliveries continue.
+    pub fn set_consumer(self, target: TargetId, consumer: Option<Arc<dyn QueueConsumer>>) {
+        let consumer = consumer.map(|consumer| (Arc::clone(&consumer), consumer.limits()));
+        let backlog = &self.store.queue.backlog;
+        let previous = backlog.state.lock().target(target).set_consumer(consumer);
+        drop(previous);
+        backlog.wake.notify_one();
+    }
+
+    /// Removes the delivered entries from the drives now. Call it before the drives close, or the
+    /// next leaseholder delivers them again.
+    pub fn flush(self) -> BoxFuture<'a, ()> {
+        Box::pin(self.store.queue.flush())
+    }
+
+    /// Returns this node's statistics of the targets that it has a consumer or entries for.
+    pub fn stats(self) -> Vec<TargetStats> {
+        self.store.queue.stats()
+    }
+
+    /// Returns the statistics of all nodes that respond, summed by target.
+    pub fn cluster_stats(self) -> BoxFuture<'a, Vec<TargetStats>> {
+        Box::pin(async move {
+            let mut all = self.stats();
+            for response in self.broadcast(ForwardedRequest::GetQueueStats).await {
+                if let ForwardedResponse::QueueStats(stats) = response {
+                    all.extend(stats);
+                }
+            }
+            let mut by_target: BTreeMap<TargetId, TargetStats> = BTreeMap::new();
+            for stats in all {
+                by_target.entry(stats.target).or_default().merge(stats);
+            }
+            by_target.into_values().collect()
+        })
+    }
+
+    /// Removes the pending entries of a target on all nodes, and returns their number. They count
+    /// as dropped.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if entries may remain in some slots. The others are purged.
+    pub fn purge(self, target: TargetId) -> BoxFuture<'a, Result<u64, Error>> {
+        Box::pin(async move {
+            if !self.store.sets.iter().any(|set| set.uses_queue()) {
+                return Ok(0);
+            }
+            let deadline = Instant::now() + PURGE_TIMEOUT;
+            let (mut total, mut purged_slots) = (0, SlotMask::default());
+            loop {
+                let remote = self.broadcast(ForwardedRequest::PurgeQueue(target));
+                let ((entries, slots), remote) =
+                    join(self.store.queue.purge(target, false), remote).await;
+                (total, purged_slots) = (total + entries, purged_slots.or(slots));
+                for response in remote {
+                    if let ForwardedResponse::PurgedQueue { entries, slots } = response {
+                        (total, purged_slots) = (total + entries, purged_slots.or(slots));
+                    }
+                }
+                if purged_slots.is_all() {
+                    return Ok(total);
+                }
+                if Instant::now() > deadline {
+                    return Err(Error::Unavailable(Cause::QueueNotLoaded));
+                }
+                sleep(PURGE_RETRY_DELAY).await;
+            }
+        })
+    }
+
+    /// Sends a request to all other live nodes, and returns the successful responses.
+    async fn broadcast(self, request: ForwardedRequest) -> Vec<ForwardedResponse> {
+        let responses = self.store.transport.broadcast(request.to_proto()).await;
+        let responses = responses.into_iter().flatten();
+        responses
+            .filter_map(|it| decode_response(it).ok())
+            .collect()
+    }
+}

@@ -1,0 +1,483 @@
+//! The durable queue: delivery, order, limits, and the faults that entries must survive.
+
+use std::ops::Deref;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use drive::{Fault, FormatLevel, MemoryDrive};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use store::{
+    BacklogLimit, Cause, Change, DeliveryLimits, DeliveryOutcome, Error, EventContext, HealDepth,
+    NewEntry, NoPeers, PutParams, QueueConsumer, QueueRules, QueuedEntry, Store, TargetId,
+    TargetStats, Versioning, WhenFull,
+};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use types::{BucketId, Epoch};
+
+use crate::fixture::{
+    Fixture, bucket, content, delete, delete_version, deployment, find, get, grant, key, put,
+    put_params, quiesce, try_put,
+};
+use crate::format_level::ClusterAt;
+use crate::heal_scan::run_scan;
+use crate::migration::all_slots_in;
+use crate::nodes::{NAMES, Nodes};
+use crate::uploads::{complete, create, part};
+
+const QUEUE_FULL: Error = Error::Unavailable(Cause::QueueFull);
+
+/// A target, with rules that send it every change as `KIND KEY SIZE PRINCIPAL`.
+///
+/// It fails the entries of the key `poison`, rejects those of `invalid`, and takes an hour for those
+/// of `slow`.
+struct Target {
+    id: TargetId,
+    limit: BacklogLimit,
+    is_up: AtomicBool,
+    is_removed: AtomicBool,
+    received: Mutex<Vec<String>>,
+    overflows: AtomicUsize,
+}
+
+impl Target {
+    fn new(name: &str, is_up: bool) -> Arc<Self> {
+        Self::with_limit(name, is_up, (u64::MAX, WhenFull::Refuse))
+    }
+
+    fn with_limit(name: &str, is_up: bool, (entries_max, when_full): (u64, WhenFull)) -> Arc<Self> {
+        Arc::new(Self {
+            id: TargetId::from_name(name),
+            limit: BacklogLimit {
+                entries_max,
+                when_full,
+            },
+            is_up: is_up.into(),
+            is_removed: false.into(),
+            received: Mutex::default(),
+            overflows: 0.into(),
+        })
+    }
+
+    /// Returns what the target receives until the longest pause has ended.
+    async fn take(&self) -> Vec<String> {
+        sleep(Duration::from_secs(12)).await;
+        std::mem::take(&mut *self.received.lock())
+    }
+
+    /// Makes the target available, and returns what it then receives, sorted stably by key.
+    async fn recover(&self) -> Vec<String> {
+        self.is_up.store(true, Ordering::Relaxed);
+        let mut received = self.take().await;
+        received.sort_by_key(|event| event.split(' ').nth(1).map(str::to_owned));
+        received
+    }
+
+    fn stats(&self, store: &Store) -> TargetStats {
+        let mut stats = store.queue().stats().into_iter();
+        stats.find(|it| it.target == self.id).unwrap_or_default()
+    }
+}
+
+impl QueueRules for Target {
+    fn has_rules(&self, id: BucketId) -> bool {
+        id == bucket()
+    }
+
+    fn entries_for(&self, change: &Change<'_>) -> Vec<NewEntry> {
+        let size = change.removed.unwrap_or(change.header).size;
+        let (kind, key, principal) = (change.kind, change.key, &change.context.principal);
+        let event = format!("{kind:?} {key} {size} {principal}");
+        // Padded, so that a few hundred entries exceed the cache.
+        let width = if key.starts_with("big") { 60_000 } else { 0 };
+        vec![NewEntry {
+            target: self.id,
+            payload: [event.as_bytes(), &vec![b' '; width]].concat().into(),
+            limit: self.limit,
+        }]
+    }
+
+    fn target_name(&self, target: TargetId) -> Option<String> {
+        (target == self.id && !self.is_removed.load(Ordering::Relaxed)).then(|| "target".into())
+    }
+}
+
+impl QueueConsumer for Target {
+    fn limits(&self) -> DeliveryLimits {
+        DeliveryLimits {
+            batch_len: 1,
+            concurrency: 4,
+        }
+    }
+
+    fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>> {
+        Box::pin(async move {
+            let [entry] = entries else {
+                panic!("the batch is too long")
+            };
+            if entry.key.as_str() == "slow" {
+                sleep(Duration::from_secs(3600)).await;
+            }
+            vec![match entry.key.as_str() {
+                _ if !self.is_up.load(Ordering::Relaxed) => {
+                    DeliveryOutcome::Unavailable("down".into())
+                }
+                "poison" => DeliveryOutcome::Retry("poisoned".into()),
+                "invalid" => DeliveryOutcome::Rejected("invalid".into()),
+                _ => {
+                    let event = String::from_utf8_lossy(&entry.payload);
+                    let fields: Vec<_> = event.split(' ').take(4).collect();
+                    self.received
+                        .lock()
+                        .push(fields.join(" ").trim_end().to_owned());
+                    DeliveryOutcome::Delivered
+                }
+            }]
+        })
+    }
+
+    fn handle_overflow(&self) -> BoxFuture<'_, bool> {
+        self.overflows.fetch_add(1, Ordering::Relaxed);
+        Box::pin(std::future::ready(self.is_up.load(Ordering::Relaxed)))
+    }
+}
+
+/// A store whose queue runs until it is dropped.
+struct Process(
+    Arc<Store>,
+    #[expect(dead_code, reason = "aborts on drop")] JoinSet<()>,
+);
+
+impl Deref for Process {
+    type Target = Store;
+
+    fn deref(&self) -> &Store {
+        &self.0
+    }
+}
+
+fn start(store: Arc<Store>, targets: &[&Arc<Target>]) -> Process {
+    store.set_bucket_state_source(ClusterAt(FormatLevel::DATA_SERVICES));
+    let (queue, mut task) = (store.queue(), JoinSet::new());
+    queue.set_rules(targets.iter().map(|it| Arc::clone(it) as _).collect());
+    for target in targets {
+        queue.set_consumer(target.id, Some(Arc::clone(target) as _));
+    }
+    task.spawn(queue.run());
+    Process(store, task)
+}
+
+fn stored(fixture: &Fixture) -> Vec<usize> {
+    let drives = fixture.drives.iter();
+    drives.map(|drive| drive.queue_entries().len()).collect()
+}
+
+/// Overwrites and deletes an object, so that only the queue knows of these changes.
+async fn write_and_delete(store: &Store) -> [&'static str; 3] {
+    put(store, "k", b"1").await;
+    put(store, "k", b"22").await;
+    delete(store, "k").await.unwrap();
+    ["Created k 1", "Created k 2", "VersionDeleted k 2"]
+}
+
+fn set_fault(drives: &[MemoryDrive], fault: Fault, is_on: bool) {
+    drives.iter().for_each(|drive| match is_on {
+        true => drive.inject_fault(fault),
+        false => drive.clear_fault(fault),
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_kind_of_change_is_delivered_in_order_and_then_removed() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", true));
+    let (store, name) = (start(fixture.store(1), &[&target]), key("k"));
+    let upload = create(&store, "k").await.unwrap();
+    let parts = vec![part(&store, "k", upload, 1, b"part").await];
+    complete(&store, "k", upload, parts).await.unwrap();
+    let tagged = store.set_tags(bucket(), &name, None, Vec::new(), None);
+    tagged.await.unwrap();
+    let marker = delete_version(&store, "k", Versioning::Enabled, None).await;
+    let removed = delete_version(&store, "k", Versioning::Enabled, marker.unwrap().version);
+    removed.await.unwrap();
+    delete(&store, "k").await.unwrap();
+    delete(&store, "k").await.unwrap();
+    let mut body = bytes::Bytes::new();
+    let (other_bucket, params) = (BucketId::from_u64(6), put_params(0));
+    store
+        .put(other_bucket, &name, &params, &mut body)
+        .await
+        .unwrap();
+    let expected = [
+        "Created k 4",
+        "TagsChanged k 4",
+        "DeleteMarkerCreated k 0",
+        "VersionDeleted k 0",
+        "VersionDeleted k 4",
+    ];
+    assert_eq!(target.take().await, expected);
+    assert_eq!(stored(&fixture), [0; 4]);
+    let stats = target.stats(&store);
+    assert_eq!((stats.pending, stats.delivered, stats.oldest), (0, 5, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_target_and_failing_keys_block_nothing_else() {
+    let (dead, live) = (Target::new("dead", false), Target::new("live", true));
+    let store = start(Fixture::new(2, 2).store(1), &[&dead, &live]);
+    for name in ["slow", "poison", "poison", "invalid"] {
+        put(&store, name, b"").await;
+    }
+    let expected = write_and_delete(&store).await;
+    assert_eq!(live.take().await, expected);
+    let stats = live.stats(&store);
+    assert_eq!(
+        (stats.pending, stats.rejected, stats.is_unavailable),
+        (3, 1, false)
+    );
+    let stats = dead.stats(&store);
+    assert_eq!((stats.pending, stats.is_unavailable), (7, true));
+    assert_eq!(stats.oldest, Some(put_params(0).now));
+    assert!(stats.failed < 20, "the queue backs off: {stats:?}");
+    assert_eq!(dead.recover().await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_survive_a_power_cut_a_rebuild_and_the_loss_of_the_other_drives() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let expected = write_and_delete(&start(fixture.store(1), &[&target])).await;
+    fixture.crash();
+    let (wiped, others) = fixture.drives.split_at(2);
+    wiped.iter().for_each(MemoryDrive::wipe);
+    set_fault(wiped, Fault::Rebuilding, true);
+    let store = start(fixture.store(2), &[&target]);
+    store.admit_drive(0, 0, Epoch::new(0, 3));
+    run_scan(&store, HealDepth::Records).await;
+    assert_eq!(stored(&fixture), [3; 4]);
+    drop(store);
+    set_fault(wiped, Fault::Rebuilding, false);
+    set_fault(others, Fault::Offline, true);
+    let _store = start(fixture.store(4), &[&target]);
+    assert_eq!(target.recover().await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn later_change_waits_until_earlier_entries_can_be_loaded() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    put(&start(fixture.store(1), &[&target]), "k", b"1").await;
+    set_fault(&fixture.drives, Fault::ReadError, true);
+    let store = start(fixture.store(2), &[&target]);
+    put(&store, "k", b"22").await;
+    assert_eq!(target.recover().await, [""; 0]);
+    set_fault(&fixture.drives, Fault::ReadError, false);
+    assert_eq!(target.take().await, ["Created k 1", "Created k 2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn returning_drive_does_not_repeat_delivered_entries() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let store = start(fixture.store(1), &[&target]);
+    let expected = write_and_delete(&store).await;
+    fixture.drives[0].inject_fault(Fault::Offline);
+    assert_eq!(target.recover().await, expected);
+    fixture.drives[0].clear_fault(Fault::Offline);
+    assert_eq!(stored(&fixture), [3, 0, 0, 0]);
+    grant(&store, 2);
+    run_scan(&store, HealDepth::Records).await;
+    assert_eq!(target.take().await, [""; 0]);
+    assert_eq!(stored(&fixture), [0; 4]);
+}
+
+/// Such a write was not acknowledged, but a replica must still receive it.
+#[tokio::test(start_paused = true)]
+async fn interrupted_write_is_delivered_once_a_read_completes_it() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", true));
+    let store = start(fixture.store(1), &[&target]);
+    let (reached, missed) = fixture.drives.split_at(2);
+    quiesce().await;
+    set_fault(missed, Fault::LateCommits, true);
+    let interrupted = timeout(Duration::from_millis(50), put(&store, "k", b"1"));
+    interrupted.await.unwrap_err();
+    set_fault(reached, Fault::Offline, true);
+    let successor = start(fixture.store(2), &[&target]);
+    quiesce().await;
+    set_fault(missed, Fault::LateCommits, false);
+    assert_eq!(target.take().await, [""; 0]);
+    assert_eq!(stored(&fixture), [1, 1, 0, 0]);
+    set_fault(reached, Fault::Offline, false);
+    run_scan(&successor, HealDepth::Records).await;
+    assert_eq!(get(&successor, "k").await.unwrap(), b"1");
+    assert_eq!(target.take().await, ["Created k 1"]);
+    assert_eq!(stored(&fixture), [0; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn entry_follows_a_write_that_is_reencoded_for_the_remaining_drives() {
+    let (fixture, target) = (Fixture::new(4, 2), Target::new("a", false));
+    let store = start(fixture.store(1), &[&target]);
+    let stalled = &fixture.drives[..2];
+    set_fault(stalled, Fault::LateCommits, true);
+    let fail = async {
+        sleep(Duration::from_millis(50)).await;
+        set_fault(stalled, Fault::Offline, true);
+        set_fault(stalled, Fault::LateCommits, false);
+    };
+    tokio::join!(put(&store, "k", b"1"), fail);
+    quiesce().await;
+    let seq = find(&store, "k").await.unwrap().header.seq;
+    let ids = fixture.drives[2].queue_entries();
+    assert_eq!(Vec::from_iter(ids.iter().map(|id| id.change.seq)), [seq]);
+    assert!(store.counters().reencoded_versions() > 0);
+    assert_eq!(target.recover().await, ["Created k 1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_backlog_refuses_writes_but_not_deletes() {
+    let fixture = Fixture::new(2, 2);
+    let target = Target::with_limit("a", false, (2, WhenFull::Refuse));
+    let store = start(fixture.store(1), &[&target]);
+    put(&store, "a", b"").await;
+    put(&store, "b", b"").await;
+    let large = content(200 << 10, 1);
+    let refused = try_put(&store, "c", &put_params(large.len()), &large).await;
+    assert_eq!(refused, Err(QUEUE_FULL));
+    assert_eq!(get(&store, "c").await, Err(Error::NoSuchKey));
+    delete(&store, "a").await.unwrap();
+    delete(&store, "b").await.unwrap();
+    let marker = delete_version(&store, "b", Versioning::Enabled, None).await;
+    assert_eq!(marker, Err(QUEUE_FULL));
+    assert_eq!(target.recover().await.len(), 4);
+    assert_eq!(fixture.drives[0].discard_staged(), 0);
+    assert_eq!(target.stats(&store).refused, 2);
+    put(&store, "c", b"").await;
+    assert_eq!(target.take().await, ["Created c 0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn overflow_is_counted_and_reported_even_by_the_next_leaseholder() {
+    let fixture = Fixture::new(2, 2);
+    let target = Target::with_limit("a", false, (1, WhenFull::Drop));
+    let store = start(fixture.store(1), &[&target]);
+    for _ in 0..20 {
+        put(&store, "k", b"1").await;
+        sleep(Duration::from_secs(1)).await;
+    }
+    let stats = target.stats(&store);
+    assert_eq!((stats.pending, stats.dropped), (1, 19));
+    assert_eq!(stored(&fixture), [2; 4], "one entry and one marker");
+    drop(store);
+    target.overflows.store(0, Ordering::Relaxed);
+    let _store = start(fixture.store(2), &[&target]);
+    assert_eq!(target.recover().await, ["Created k 1"]);
+    assert_eq!(target.overflows.load(Ordering::Relaxed), 1);
+    assert_eq!(stored(&fixture), [0; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn backlog_larger_than_the_cache_is_read_from_the_drives() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let store = start(fixture.store(1), &[&target]);
+    for size in 0..300 {
+        put(&store, "big", &content(size, 1)).await;
+    }
+    fixture.drives[0].inject_fault(Fault::Offline);
+    let expected = Vec::from_iter((0..300).map(|size| format!("Created big {size}")));
+    assert_eq!(target.recover().await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_of_a_removed_target_are_removed() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let store = start(fixture.store(1), &[&target]);
+    write_and_delete(&store).await;
+    store.queue().set_consumer(target.id, None);
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(stored(&fixture), [3; 4], "entries wait for a consumer");
+    target.is_removed.store(true, Ordering::Relaxed);
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(stored(&fixture), [0; 4]);
+    assert_eq!(store.queue().stats(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn context_stats_and_purge_span_all_nodes() {
+    let (nodes, dead, live) = (
+        Nodes::new(2, 2),
+        Target::new("a", false),
+        Target::new("b", true),
+    );
+    let stores = nodes.stores.iter().cloned();
+    let stores: Vec<_> = stores.map(|store| start(store, &[&dead, &live])).collect();
+    let params = PutParams {
+        context: Some(EventContext {
+            principal: "alice".into(),
+            ..EventContext::default()
+        }),
+        ..put_params(0)
+    };
+    for name in NAMES {
+        try_put(&stores[0], name, &params, b"").await.unwrap();
+    }
+    assert_eq!(
+        live.recover().await,
+        NAMES.map(|it| format!("Created {it} 0 alice"))
+    );
+    assert_eq!(stores[1].queue().purge(dead.id).await, Ok(8));
+    put(&stores[0], "later", b"").await;
+    let stats = stores[2].queue().cluster_stats().await;
+    let stats = stats.iter().find(|it| it.target == dead.id).unwrap();
+    assert_eq!((stats.pending, stats.dropped), (1, 8));
+    assert_eq!(dead.recover().await, ["Created later 0"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pool_is_emptied_while_the_target_is_down() {
+    let (old, new, target) = (
+        Fixture::new(2, 2),
+        Fixture::new(2, 1),
+        Target::new("a", false),
+    );
+    let open = |epoch, pool, migrating_from| {
+        let sets = vec![old.set_config(0), new.set_config(1)];
+        let store = Arc::new(Store::new(deployment(), sets, Arc::new(NoPeers)));
+        store.set_slot_pools(&all_slots_in(pool, migrating_from));
+        grant(&store, epoch);
+        start(store, &[&target])
+    };
+    let store = open(1, 0, None);
+    let deleted = write_and_delete(&store).await;
+    put(&store, "moved", b"1").await;
+    drop(store);
+    let store = open(2, 1, Some(0));
+    put(&store, "k", b"333").await;
+    store.migrator().run_pass(&|| true).await;
+    let pass = store.migrator().run_pass(&|| true).await;
+    assert_eq!(pass.finished_slots.len(), 1024);
+    assert_eq!((stored(&old), stored(&new)), (vec![0; 4], vec![5; 3]));
+    drop(store);
+    set_fault(&old.drives, Fault::Offline, true);
+    let _store = open(3, 1, None);
+    let expected = [&deleted[..], &["Created k 3", "Created moved 1"]].concat();
+    assert_eq!(target.recover().await, expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn changes_are_rejected_until_the_rules_are_set() {
+    let store = Fixture::new(2, 2).store(1);
+    store.set_bucket_state_source(ClusterAt(FormatLevel::DATA_SERVICES));
+    store.queue().require_rules();
+    let result = try_put(&store, "k", &put_params(0), b"").await;
+    assert_eq!(result, Err(Error::Unavailable(Cause::NotLeaseholder)));
+    store.queue().set_rules(Vec::new());
+    put(&store, "k", b"").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_queued_below_the_format_level() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let store = fixture.store(1);
+    store.set_bucket_state_source(ClusterAt(FormatLevel::OBJECT_LOCK));
+    put(&start(store, &[&target]), "k", b"").await;
+    assert_eq!(stored(&fixture), [0; 4]);
+}
