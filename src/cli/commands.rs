@@ -15,6 +15,7 @@ mod idp;
 mod ilm;
 mod legalhold;
 mod ls;
+mod migrate;
 mod mirror;
 mod objects;
 mod od;
@@ -134,6 +135,8 @@ pub(crate) enum Command {
     Mv(cp::CpArgs),
     /// Synchronize a folder, bucket or server to another.
     Mirror(mirror::MirrorArgs),
+    /// Migrate a MinIO deployment to Sarsen: users, bucket settings and all versions.
+    Migrate(migrate::MigrateArgs),
     /// List the differences between two folders.
     Diff(mirror::DiffArgs),
     /// Remove objects.
@@ -224,6 +227,7 @@ impl Command {
             Self::Cp(_)
                 | Self::Mv(_)
                 | Self::Mirror(_)
+                | Self::Migrate(_)
                 | Self::Rm(_)
                 | Self::Mb(_)
                 | Self::Rb(_)
@@ -265,6 +269,7 @@ impl Command {
             Self::Cp(cp) => cp.run(&session, false).await,
             Self::Mv(cp) => cp.run(&session, true).await,
             Self::Mirror(mirror) => mirror.run(&session).await,
+            Self::Migrate(migrate) => migrate.run(&session).await,
             Self::Diff(diff) => diff.run(&session).await,
             Self::Rm(rm) => rm.run(&session).await,
             Self::Cat(cat) => cat.run(&session).await,

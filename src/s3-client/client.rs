@@ -185,6 +185,11 @@ impl S3Client {
         &self.alias
     }
 
+    /// Returns the access key, or `""` for an anonymous client.
+    pub fn access_key(&self) -> &str {
+        self.credential.as_ref().map_or("", |(key, _)| key.as_str())
+    }
+
     /// Returns the secret key, which also encrypts admin API payloads. Fails for an anonymous
     /// alias.
     pub fn require_secret(&self) -> Result<&SecretKey, Error> {

@@ -125,8 +125,9 @@ impl VersionAttributes {
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
         let kept = headers.iter().filter(|(name, value)| {
-            // Any other class names a remote tier, which the copy is not in.
-            is_metadata_header(name.as_str())
+            // MinIO may store the encoding of the upload. Any other class names a remote tier.
+            (is_metadata_header(name.as_str())
+                && (*name != "content-encoding" || *value != "aws-chunked"))
                 || (*name == STORAGE_CLASS && *value == "REDUCED_REDUNDANCY")
         });
         // MinIO keeps empty values for a retention that was removed.

@@ -253,15 +253,13 @@ impl RemoteKey<'_> {
             let sent = self.send_range(request, part.range.clone(), part.checksum, read);
             let response = sent.await?;
             let etag = response.header("etag").trim_matches('"').to_owned();
-            // The ETag of a part that is encrypted need not be its MD5.
-            let is_plain = response.header("x-amz-server-side-encryption").is_empty();
-            Ok::<_, Error>((part, parse_md5(&etag).filter(|_| is_plain), etag))
+            let is_md5 = response.header("x-amz-server-side-encryption") != "aws:kms";
+            Ok::<_, Error>((part, parse_md5(&etag).filter(|_| is_md5), etag))
         };
         let uploads = stream::iter(parts).map(upload).buffered(CONCURRENT_PARTS);
         let uploaded: Vec<_> = uploads.try_collect().await?;
         let md5s: Option<Vec<_>> = uploaded.iter().map(|(_, md5, _)| *md5).collect();
         if let Some(md5s) = md5s.filter(|_| version.etag_is_md5 && !version.parts.is_empty())
-            && version.attributes.encryption.is_none()
             && multipart_etag(&md5s).to_string() != version.etag
         {
             return Err(Error::ChecksumMismatch(self.name()));

@@ -7,7 +7,7 @@ mod fault_map;
 mod groups;
 mod heal;
 mod history;
-mod info;
+pub(crate) mod info;
 pub(crate) mod key_info;
 pub(crate) mod keys;
 mod kms;

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use source::{Source, count_word, production, repository_files, test_modules};
 
 /// The crates by layer. A crate may import only lower layers.
-const LAYERS: [&[&str]; 24] = [
+const LAYERS: [&[&str]; 25] = [
     &["types"],
     &["lifecycle"],
     &[
@@ -29,6 +29,7 @@ const LAYERS: [&[&str]; 24] = [
     &["auth"],
     &["http-client"],
     &["s3-client", "notify-targets"],
+    &["migrate"],
     &["drive", "membership", "kms", "cli"],
     &["proto"],
     &["rpc"],

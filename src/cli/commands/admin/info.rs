@@ -147,7 +147,7 @@ fn format_count(count: u64, noun: &str) -> String {
 }
 
 /// Formats a duration with its two most significant units.
-fn format_duration(time: Duration) -> String {
+pub(crate) fn format_duration(time: Duration) -> String {
     let seconds = time.as_secs();
     let units = [
         (seconds / 86_400, "day"),

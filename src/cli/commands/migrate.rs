@@ -1,0 +1,286 @@
+//! `migrate`: copies a MinIO deployment to Sarsen, and prints the progress and the findings.
+
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use migrate::{Finding, FindingKind, Mode, Options, OwnData, Phase, Progress, Reporter};
+use s3_client::{S3Client, TransportOptions};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::commands::admin::info::format_duration;
+use crate::error::Error;
+use crate::output::{Output, format_size};
+use crate::session::Session;
+
+/// How long a server may leave a request unanswered. MinIO lists large folders slowly.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How often the progress is sampled, and redrawn on a terminal.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
+/// How often the progress is printed as JSON.
+const JSON_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the progress is printed as a line of text.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Args)]
+pub(crate) struct MigrateArgs {
+    /// Alias of the MinIO deployment, with its root credentials. It is only read.
+    #[arg(value_name = "OLD")]
+    source: String,
+    /// Alias of the Sarsen deployment, with its root credentials.
+    #[arg(value_name = "NEW")]
+    target: String,
+    /// Change nothing; report what would be copied and what would not carry over.
+    #[arg(long)]
+    check: bool,
+    /// Copy while OLD is in use: skip the verification, and leave lifecycle rules, notifications,
+    /// quotas and default encryption for the last pass.
+    #[arg(long, conflicts_with = "check")]
+    presync: bool,
+    /// Also read every version from both deployments and compare the data.
+    #[arg(long, conflicts_with_all = ["check", "presync"])]
+    verify_bytes: bool,
+    /// Continue although clients have written to NEW. Keep their changes, and remove no version.
+    #[arg(long)]
+    merge: bool,
+    /// Make NEW equal to OLD. This deletes the identities that only NEW has, and what clients
+    /// wrote to the migrated buckets.
+    #[arg(long, conflicts_with = "merge")]
+    overwrite: bool,
+    /// Migrate only this bucket, and the identities. Can be repeated.
+    #[arg(long, value_name = "NAME")]
+    bucket: Vec<String>,
+    /// Do not search for keys such as `a/b` below an object `a`, which MinIO does not list.
+    #[arg(long)]
+    skip_hidden_keys: bool,
+    /// Number of keys to process concurrently.
+    #[arg(long, value_name = "N", default_value = "32")]
+    workers: NonZeroUsize,
+}
+
+impl MigrateArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let (source, target) = (
+            connect(session, &self.source)?,
+            connect(session, &self.target)?,
+        );
+        let (options, output) = (self.options(), session.output);
+        let mode = options.mode;
+        let mut meter = Meter::new(output);
+        let bar = meter.bar.clone();
+        let reporter = Arc::new(Reporter::new(move |finding| {
+            // A failure to print must not stop the migration; the exit status still tells.
+            let _ = bar.suspend(|| print_finding(output, finding));
+        }));
+        let mut pass = migrate::run(source, target, options, Arc::clone(&reporter));
+        let result = loop {
+            tokio::select! {
+                result = &mut pass => break result,
+                () = sleep(SAMPLE_INTERVAL) => meter.show(&reporter.progress())?,
+            }
+        };
+        meter.bar.finish_and_clear();
+        result?;
+        let progress = reporter.progress();
+        // Only a verification shows whether a failure has left a difference.
+        let problems = match mode {
+            Mode::Presync => progress.differences + progress.failures,
+            _ => progress.differences,
+        };
+        let mut record = counters("summary", &progress);
+        record["status"] = json!(if problems == 0 { "success" } else { "error" });
+        output.print(record, summary(mode, &progress, problems))?;
+        match problems {
+            0 => Ok(()),
+            _ => Err(Error::PartialFailure(1)),
+        }
+    }
+
+    fn options(self) -> Options {
+        Options {
+            mode: match (self.check, self.presync) {
+                (true, _) => Mode::Check,
+                (_, true) => Mode::Presync,
+                _ => Mode::Complete,
+            },
+            own_data: match (self.merge, self.overwrite) {
+                (true, _) => OwnData::Keep,
+                (_, true) => OwnData::Overwrite,
+                _ => OwnData::Refuse,
+            },
+            buckets: self.bucket.into_iter().collect(),
+            verifies_bytes: self.verify_bytes,
+            finds_hidden_keys: !self.skip_hidden_keys,
+            workers: self.workers,
+        }
+    }
+}
+
+fn connect(session: &Session, text: &str) -> Result<Arc<S3Client>, Error> {
+    let remote = session.parse_remote(text)?;
+    if !remote.bucket.is_empty() {
+        return Err(Error::Usage(format!(
+            "`{text}` is not an alias: select buckets with --bucket"
+        )));
+    }
+    let transport = TransportOptions {
+        idle_timeout: Some(IDLE_TIMEOUT),
+        ..session.transport.clone()
+    };
+    let alias = session.config.alias(&remote.alias).unwrap_or_default();
+    Ok(Arc::new(session.client_with(
+        &remote.alias,
+        &alias,
+        transport,
+    )?))
+}
+
+fn print_finding(output: Output, finding: &Finding) -> Result<(), Error> {
+    let (kind, label) = match finding.kind {
+        FindingKind::Warning => ("warning", "Warning"),
+        FindingKind::Failure => ("failure", "Failed"),
+        FindingKind::Difference => ("difference", "Differs"),
+    };
+    let Finding {
+        subject,
+        version_id,
+        message,
+        ..
+    } = finding;
+    let record = json!({
+        "status": if finding.kind == FindingKind::Warning { "success" } else { "error" },
+        "type": kind,
+        "subject": subject,
+        "versionId": version_id,
+        "message": message,
+    });
+    let version = version_id.as_ref().map(|id| format!(" (version {id})"));
+    // Keys may contain line breaks and terminal escapes.
+    let line = format!(
+        "{label}: {subject}{}: {message}",
+        version.unwrap_or_default()
+    );
+    output.print(
+        record,
+        format_args!(
+            "{}.",
+            line.trim_end_matches('.').replace(char::is_control, "?")
+        ),
+    )
+}
+
+fn counters(kind: &str, progress: &Progress) -> Value {
+    json!({
+        "type": kind,
+        "versionsToCopy": progress.versions_total,
+        "bytesToCopy": progress.bytes_total,
+        "versionsCopied": progress.versions_copied,
+        "bytesCopied": progress.bytes_copied,
+        "versionsUpdated": progress.versions_updated,
+        "versionsRemoved": progress.versions_removed,
+        "settingsChanged": progress.settings_changed,
+        "failures": progress.failures,
+        "differences": progress.differences,
+    })
+}
+
+fn summary(mode: Mode, progress: &Progress, problems: u64) -> String {
+    let (heading, versions, bytes) = match mode {
+        Mode::Check => ("To do", progress.versions_total, progress.bytes_total),
+        _ => ("Done", progress.versions_copied, progress.bytes_copied),
+    };
+    let verdict = match (mode, problems) {
+        (Mode::Check, 0) => "No obstacles were found. Nothing was changed.".to_owned(),
+        (Mode::Check, _) => format!("Obstacles: {problems}. Nothing was changed."),
+        (Mode::Presync, 0) => "Before the cutover, migrate again without --presync.".to_owned(),
+        (Mode::Presync, _) => format!("Failures and obstacles: {problems}."),
+        (Mode::Complete, 0) => "The verification found no differences.".to_owned(),
+        (Mode::Complete, _) => format!("The migration is incomplete. Differences: {problems}."),
+    };
+    format!(
+        "{heading}: {versions} versions ({}) copied, {} updated, {} removed; {} settings changed.\n\
+         {verdict}",
+        format_size(bytes),
+        progress.versions_updated,
+        progress.versions_removed,
+        progress.settings_changed,
+    )
+}
+
+/// Shows the progress: in place on a terminal, and otherwise as lines.
+struct Meter {
+    output: Output,
+    bar: ProgressBar,
+    phase: Phase,
+    phase_started: Instant,
+    printed: Instant,
+}
+
+impl Meter {
+    fn new(output: Output) -> Self {
+        let bar = match ProgressStyle::with_template("{wide_msg}") {
+            Ok(style) if output.shows_progress() => ProgressBar::new_spinner().with_style(style),
+            _ => ProgressBar::hidden(),
+        };
+        Self {
+            output,
+            bar,
+            phase: Phase::Scan,
+            phase_started: Instant::now(),
+            printed: Instant::now(),
+        }
+    }
+
+    fn show(&mut self, progress: &Progress) -> Result<(), Error> {
+        if std::mem::replace(&mut self.phase, progress.phase) != progress.phase {
+            self.phase_started = Instant::now();
+        }
+        let (record, line) = describe(progress, self.phase_started.elapsed().max(SAMPLE_INTERVAL));
+        let interval = if self.output.json {
+            JSON_INTERVAL
+        } else {
+            LINE_INTERVAL
+        };
+        if self.output.shows_progress() {
+            self.bar.set_message(line);
+        } else if !self.output.quiet && self.printed.elapsed() >= interval {
+            self.printed = Instant::now();
+            self.output.print(record, line)?;
+        }
+        Ok(())
+    }
+}
+
+/// Describes a phase that has run for `elapsed`.
+fn describe(progress: &Progress, elapsed: Duration) -> (Value, String) {
+    let rate = |count: u64| (count as f64 / elapsed.as_secs_f64()) as u64;
+    let mut record = counters("progress", progress);
+    let (phase, label) = match progress.phase {
+        Phase::Scan => ("scan", "Scanning"),
+        Phase::Copy => ("copy", "Copying"),
+        Phase::Verify => ("verify", "Verifying"),
+    };
+    (record["phase"], record["versionsListed"]) = (json!(phase), json!(progress.listed));
+    if progress.phase != Phase::Copy {
+        let (listed, rate) = (progress.listed, rate(progress.listed));
+        return (record, format!("{label}: {listed} versions, {rate}/s"));
+    }
+    let remaining = progress.remaining_time(elapsed);
+    record["bytesPerSecond"] = json!(rate(progress.bytes_copied));
+    record["versionsPerSecond"] = json!(rate(progress.versions_copied));
+    record["etaSeconds"] = json!(remaining.map(|time| time.as_secs()));
+    let line = format!(
+        "{label}: {} of {} versions, {} of {}, {}/s, {} versions/s, ETA {}",
+        progress.versions_copied,
+        progress.versions_total,
+        format_size(progress.bytes_copied),
+        format_size(progress.bytes_total),
+        format_size(rate(progress.bytes_copied)),
+        rate(progress.versions_copied),
+        remaining.map_or_else(|| "unknown".to_owned(), format_duration),
+    );
+    (record, line)
+}

@@ -1,0 +1,360 @@
+//! Reads and writes the settings of buckets.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use admin_types::buckets::BucketQuota;
+use auth::Policy;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::Method;
+use s3_client::{AdminRequest, ApiRequest, Error, S3Client, child_text};
+use s3_types::{Document, Element, Encryption, S3Error, TagSet, TagTarget};
+use serde_json::{Value, json};
+use types::BucketName;
+
+use super::{Change, Entry, Setting, Settings, Timing, sort_policy};
+use crate::context::Context;
+use crate::report::FindingKind;
+
+/// How many settings are read concurrently.
+const CONCURRENT_READS: usize = 16;
+
+/// The settings of a bucket, in the order in which they are applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum BucketSetting {
+    Versioning,
+    ObjectLock,
+    Policy,
+    PublicAccessBlock,
+    Ownership,
+    Tags,
+    Cors,
+    Encryption,
+    Quota,
+    Notification,
+    Lifecycle,
+    Replication,
+}
+
+impl BucketSetting {
+    pub(super) const ALL: [Self; 12] = [
+        Self::Versioning,
+        Self::ObjectLock,
+        Self::Policy,
+        Self::PublicAccessBlock,
+        Self::Ownership,
+        Self::Tags,
+        Self::Cors,
+        Self::Encryption,
+        Self::Quota,
+        Self::Notification,
+        Self::Lifecycle,
+        Self::Replication,
+    ];
+
+    /// Returns the name in reports, which is also the S3 subresource.
+    pub(super) fn label(self) -> &'static str {
+        match self {
+            Self::Versioning => "versioning",
+            Self::ObjectLock => "object-lock",
+            Self::Policy => "policy",
+            Self::PublicAccessBlock => "publicAccessBlock",
+            Self::Ownership => "ownershipControls",
+            Self::Tags => "tagging",
+            Self::Cors => "cors",
+            Self::Encryption => "encryption",
+            Self::Quota => "quota",
+            Self::Notification => "notification",
+            Self::Lifecycle => "lifecycle",
+            Self::Replication => "replication",
+        }
+    }
+
+    /// Sarsen neither applies default retention to imported versions nor sends events for them.
+    pub(super) fn timing(self) -> Timing {
+        match self {
+            Self::Quota | Self::Lifecycle => Timing::Paused,
+            Self::Encryption | Self::Notification => Timing::Late,
+            _ => Timing::Early,
+        }
+    }
+
+    fn request(self, method: Method, bucket: &str) -> ApiRequest {
+        ApiRequest::new(method, bucket, "").query(self.label(), "")
+    }
+
+    /// Parses a document as Sarsen would. Returns `None` if it stands for an unset value.
+    fn parse(self, bucket: &str, body: &[u8], arns: &[String]) -> Result<Option<Entry>, S3Error> {
+        let document = match self {
+            Self::Versioning => {
+                let root = Element::parse(body, "VersioningConfiguration", usize::MAX)?;
+                if child_text(&root, "Status").is_empty() {
+                    return Ok(None);
+                }
+                let (status, exclusions) = s3_types::parse_versioning(body)?;
+                s3_types::versioning_configuration_with_exclusions(Some(status), &exclusions)
+            }
+            Self::ObjectLock => {
+                s3_types::object_lock_configuration(s3_types::parse_object_lock(body)?)
+            }
+            Self::Policy => parse_policy(bucket, body).map_err(S3Error::invalid_request)?,
+            Self::PublicAccessBlock => s3_types::public_access_block_configuration(
+                s3_types::parse_public_access_block(body)?,
+            ),
+            Self::Ownership => {
+                s3_types::ownership_controls(s3_types::parse_ownership_controls(body)?)
+            }
+            Self::Tags => {
+                let mut tags = s3_types::parse_tagging(body, TagTarget::Bucket)?
+                    .pairs()
+                    .to_vec();
+                if tags.is_empty() {
+                    return Ok(None);
+                }
+                tags.sort();
+                s3_types::tagging(&TagSet::new(tags, TagTarget::Bucket)?)
+            }
+            Self::Cors => s3_types::cors_configuration(&s3_types::parse_cors(body)?),
+            Self::Encryption => {
+                s3_types::encryption_configuration(&s3_types::parse_encryption(body)?)
+            }
+            Self::Quota => {
+                let quota: BucketQuota = serde_json::from_slice(body).unwrap_or_default();
+                let size = quota.size_limit();
+                return Ok(size.map(|_| Entry::new(json!(BucketQuota::new(size)).to_string())));
+            }
+            Self::Notification => return parse_notification(body, arns),
+            Self::Lifecycle => s3_types::lifecycle_configuration(&s3_types::parse_lifecycle(body)?),
+            Self::Replication => {
+                let obstacle = "servers do not reveal the credentials of their replication \
+                                targets. Add the rules again with `replicate add`";
+                return Ok(Some(Entry::unsupported(obstacle)));
+            }
+        };
+        Ok(Some(Entry::new(document)))
+    }
+}
+
+/// Returns the settings that `buckets` have. A missing bucket has none.
+pub(super) async fn read(
+    client: &S3Client,
+    buckets: &BTreeSet<String>,
+    arns: &[String],
+) -> Result<BTreeMap<Setting, Entry>, Error> {
+    let read = |(bucket, kind): (String, BucketSetting)| async move {
+        let body = match kind {
+            BucketSetting::Quota => {
+                let request = AdminRequest::new(client, Method::GET, "get-bucket-quota");
+                request.query("bucket", &bucket).read_bytes().await
+            }
+            _ => (client.send(&kind.request(Method::GET, &bucket)).await).map(|it| it.body),
+        };
+        let entry = match body {
+            Err(error) if matches!(error.status(), Some(404 | 501)) => None,
+            body => (kind.parse(&bucket, &body?, arns))
+                .unwrap_or_else(|error| Some(Entry::unsupported(error.message))),
+        };
+        Ok::<_, Error>(entry.map(|entry| (Setting::Bucket(bucket, kind), entry)))
+    };
+    let mut settings = Vec::new();
+    for bucket in buckets {
+        settings.extend(BucketSetting::ALL.map(|kind| (bucket.clone(), kind)));
+    }
+    let entries = stream::iter(settings).map(read).buffered(CONCURRENT_READS);
+    let entries: Vec<_> = entries.try_collect().await?;
+    Ok(entries.into_iter().flatten().collect())
+}
+
+/// Applies the changes to bucket settings, and reports those that the target rejects.
+pub(super) async fn apply(
+    context: &Context,
+    changes: &[Change<'_>],
+    settings: &Settings,
+) -> Result<(), Error> {
+    let mut applied = BTreeSet::new();
+    for (setting, entry) in changes {
+        let Setting::Bucket(bucket, kind) = setting else {
+            continue;
+        };
+        let carried_over = |kind| {
+            let setting = Setting::Bucket(bucket.clone(), kind);
+            let source = settings.source.0.get(&setting);
+            let is_equal = |it: &Entry| {
+                it.obstacle.is_none() && it.canonical.as_deref() == settings.target.value(&setting)
+            };
+            applied.contains(&setting) || source.is_none_or(is_equal)
+        };
+        let is_protected = [BucketSetting::Versioning, BucketSetting::ObjectLock].map(carried_over);
+        if *kind == BucketSetting::Lifecycle && entry.is_some() && is_protected != [true; 2] {
+            let message = "was not applied: without the source's versioning and object lock, the \
+                           rules could delete objects permanently";
+            context
+                .reporter
+                .report(FindingKind::Failure, setting, message);
+            continue;
+        }
+        match write(&context.target, bucket, *kind, *entry).await {
+            Ok(()) => drop(applied.insert((*setting).clone())),
+            Err(error @ Error::Api(_)) => {
+                context
+                    .reporter
+                    .report(FindingKind::Failure, setting, error)
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+async fn write(
+    client: &S3Client,
+    bucket: &str,
+    kind: BucketSetting,
+    entry: Option<&Entry>,
+) -> Result<(), Error> {
+    let document = match (entry, kind) {
+        (Some(entry), _) => entry.document.clone(),
+        (None, BucketSetting::Quota) => json!(BucketQuota::new(None)).to_string(),
+        (None, BucketSetting::Notification) => Document::new(NOTIFICATION_ROOT).finish(),
+        (None, BucketSetting::Versioning | BucketSetting::ObjectLock) => {
+            // Neither can be removed. Without this case, DELETE would fail with a vague error.
+            return Ok(());
+        }
+        (None, _) => {
+            return client
+                .send(&kind.request(Method::DELETE, bucket))
+                .await
+                .map(drop);
+        }
+    };
+    if kind == BucketSetting::Quota {
+        let request = AdminRequest::new(client, Method::PUT, "set-bucket-quota");
+        return request
+            .query("bucket", bucket)
+            .raw_body(document.into())
+            .send()
+            .await;
+    }
+    let request = kind.request(Method::PUT, bucket).body(document);
+    client.send(&request.with_content_md5()).await.map(drop)
+}
+
+/// Returns the name of the master key in an encryption setting.
+pub(super) fn master_key(entry: &Entry) -> Option<String> {
+    let config = s3_types::parse_encryption(entry.document.as_bytes()).ok()?;
+    match config.into_encryption() {
+        Encryption::SseKms { key, .. } => key,
+        Encryption::SseS3 => None,
+    }
+}
+
+fn parse_policy(bucket: &str, body: &[u8]) -> Result<String, String> {
+    let mut policy: Value = serde_json::from_slice(body).map_err(|error| error.to_string())?;
+    sort_policy(&mut policy);
+    let bucket = BucketName::parse(bucket).map_err(|error| error.to_string())?;
+    let text = policy.to_string();
+    Policy::validate_for_bucket(&text, &bucket).map_err(|error| error.to_string())?;
+    Ok(text)
+}
+
+const NOTIFICATION_ROOT: &str = "NotificationConfiguration";
+
+/// Keeps the rules whose notification target is among `arns`. Rules are compared without their
+/// order, their IDs, which servers may generate, and the regions in their ARNs.
+fn parse_notification(body: &[u8], arns: &[String]) -> Result<Option<Entry>, S3Error> {
+    let without_region = |arn: &str| arn.splitn(5, ':').last().unwrap_or_default().to_owned();
+    let root = Element::parse(body, NOTIFICATION_ROOT, usize::MAX)?;
+    let mut document = Document::new(NOTIFICATION_ROOT);
+    let (mut rules, mut missing) = (BTreeSet::new(), BTreeSet::new());
+    for rule in &root.children {
+        let queue = child_text(rule, "Queue");
+        let Some(arn) = arns
+            .iter()
+            .find(|arn| without_region(arn) == without_region(queue))
+        else {
+            missing.insert(queue);
+            continue;
+        };
+        let events = rule.children.iter().filter(|child| child.name == "Event");
+        let events: BTreeSet<_> = events
+            .map(Element::trimmed_text)
+            .collect::<Result<_, _>>()?;
+        let filter = rule
+            .child("Filter")?
+            .into_iter()
+            .flat_map(|it| &it.children);
+        let filter: BTreeMap<_, _> = (filter.flat_map(|key| &key.children))
+            .map(|it| {
+                (
+                    child_text(it, "Name").to_ascii_lowercase(),
+                    child_text(it, "Value"),
+                )
+            })
+            .filter(|(_, value)| !value.is_empty())
+            .collect();
+        document.element("QueueConfiguration", |d| {
+            d.optional(
+                "Id",
+                Some(child_text(rule, "Id")).filter(|id| !id.is_empty()),
+            );
+            d.text("Queue", arn);
+            events.iter().for_each(|event| d.text("Event", event));
+            if !filter.is_empty() {
+                d.element("Filter", |d| {
+                    d.element("S3Key", |d| write_filter(d, &filter))
+                });
+            }
+        });
+        rules.insert(json!([arn, events, filter]).to_string());
+    }
+    let missing = Vec::from_iter(missing).join(", ");
+    Ok((!root.children.is_empty()).then(|| Entry {
+        document: document.finish(),
+        canonical: (!rules.is_empty()).then(|| json!(rules).to_string()),
+        obstacle: (!missing.is_empty()).then(|| {
+            format!("the target has no notification target {missing}. Configure it first")
+        }),
+    }))
+}
+
+fn write_filter(document: &mut Document, filter: &BTreeMap<String, &str>) {
+    for (name, value) in filter {
+        document.element("FilterRule", |d| {
+            d.text("Name", name);
+            d.text("Value", value);
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notification_rules_are_compared_by_content() {
+        let parse = |rules: &[&str]| {
+            let rules = rules
+                .iter()
+                .map(|it| format!("<QueueConfiguration>{it}</QueueConfiguration>"));
+            let body = format!(
+                "<{NOTIFICATION_ROOT}>{}</{NOTIFICATION_ROOT}>",
+                String::from_iter(rules)
+            );
+            parse_notification(
+                body.as_bytes(),
+                &["arn:minio:sqs:eu:one:webhook".to_owned()],
+            )
+            .unwrap()
+        };
+        let minio = "<Id></Id><Filter><S3Key><FilterRule><Name>prefix</Name><Value></Value>\
+                     </FilterRule></S3Key></Filter><Event>b</Event><Event>a</Event>\
+                     <Queue>arn:minio:sqs::one:webhook</Queue>";
+        let sarsen = "<Id>7</Id><Queue>arn:minio:sqs:eu:one:webhook</Queue><Event>a</Event>\
+                      <Event>b</Event>";
+        let unknown = "<Queue>arn:minio:sqs::two:kafka</Queue><Event>a</Event>";
+        let (source, target) = (parse(&[unknown, minio]).unwrap(), parse(&[sarsen]).unwrap());
+        assert!(source.canonical.is_some() && source.canonical == target.canonical);
+        assert!(source.obstacle.unwrap().contains("two:kafka"));
+        assert!(source.document.contains("sqs:eu:one") && !source.document.contains("kafka"));
+        assert!(parse(&[]).is_none());
+    }
+}
