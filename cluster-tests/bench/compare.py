@@ -121,9 +121,9 @@ def add_arguments(parser):
     parser.add_argument("--no-minio", action="store_true", help="leave out MinIO")
 
 
-def find_minio():
-    """Returns the path of MinIO, which is installed from conda-forge unless it is in PATH."""
-    script = ". scripts/lib.sh; require_conda minio minio-server >&2; command -v minio"
+def find_program(name, package):
+    """Returns the path of a program, which is installed from conda-forge unless it is in PATH."""
+    script = f". scripts/lib.sh; require_conda {name} {package} >&2; command -v {name}"
     return pathlib.Path(subprocess.check_output(["bash", "-c", script], cwd=ROOT, text=True).strip())
 
 
@@ -351,7 +351,7 @@ def run(options, report):
         rows = [row for row in ROWS if row.is_quick or not options.quick]
     binaries = {SARSEN: BINARY}
     if not options.no_minio:
-        binaries[MINIO] = find_minio()
+        binaries[MINIO] = find_program("minio", "minio-server")
     if options.baseline:
         binaries[BASELINE] = options.baseline.resolve()
     versions = {name: version(binary).partition(" (commit-id")[0] for name, binary in binaries.items()}

@@ -115,3 +115,13 @@ def test_root_rotates_the_node_ca_and_its_password(open_console):
         console.expect_text("Sign in again")
         assert_error("SignatureDoesNotMatch", server.client().list_buckets)
         console.sign_in(password="a-new-root-password")
+
+
+def test_migration_tab_shows_the_commands_and_a_live_count(server, console):
+    console.click("Settings", "link")
+    console.click("Migration", "link")
+    expect(console.region("2. Check")).to_contain_text("sarsen migrate --check old mystore")
+    s3 = server.client()
+    server.bucket(s3)
+    count = len(s3.list_buckets()["Buckets"])
+    expect(console.region("Stored so far")).to_contain_text(f"Buckets: {count}.", timeout=30_000)

@@ -4,6 +4,7 @@ import { Archives } from "./archives";
 import { General } from "./general";
 import { History } from "./history";
 import { MasterKeys } from "./master-keys";
+import { Migration } from "./migration";
 import { Security } from "./security";
 import { Targets } from "./targets";
 
@@ -13,6 +14,7 @@ const TABS: Tab[] = [
   { id: "keys", label: "Master keys", view: MasterKeys, action: "kms:Status" },
   { id: "security", label: "Security", view: Security, action: "admin:ConfigUpdate" },
   { id: "export", label: "Export and import", view: Archives },
+  { id: "migrate", label: "Migration", view: Migration, action: "admin:ServerInfo" },
   { id: "history", label: "History", view: History, action: "admin:ConfigUpdate" },
 ];
 

@@ -1,0 +1,187 @@
+"""`sarsen migrate` from a real MinIO. Run by `scripts/soak migration`."""
+
+import contextlib
+import hashlib
+import json
+import os
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+
+from harness import MIB, Server, assert_equal, body, wait_until
+from harness.migration import (
+    Migration,
+    assert_found,
+    assert_same,
+    list_versions,
+    populate,
+    put_multipart,
+    set_versioning,
+)
+from harness.minio import KMS_KEY_NAME, NEEDS_MINIO, Minio
+from harness.multipart import PART
+from harness.scenarios.migration import (
+    bucket_names,
+    check_after_cutover,
+    check_emptied_source,
+    check_later_pass,
+    check_result,
+)
+
+pytestmark = NEEDS_MINIO
+
+COMPRESSION = {
+    "MINIO_COMPRESSION_ENABLE": "on",
+    "MINIO_COMPRESSION_EXTENSIONS": ".txt",
+    "MINIO_COMPRESSION_ALLOW_ENCRYPTION": "on",
+}
+# More than one page of a listing, with a key whose versions span two pages.
+BULK_KEYS, BULK_VERSIONS = 360, 3
+
+
+def stored_files(minio):
+    """Returns the digest of every file of MinIO's objects, identities and bucket settings."""
+    system = minio.drives[0] / ".minio.sys"
+    paths = [path for path in minio.drives[0].rglob("*") if system not in path.parents]
+    paths += [*system.glob("config/iam/**/*"), *system.glob("buckets/*/.metadata.bin/**/*")]
+    return {str(path): hashlib.sha256(path.read_bytes()).digest() for path in paths if path.is_file()}
+
+
+def put_foreign(minio, bucket, key, data, **source):
+    """Writes a version as replication does, so that its time and ETag can be chosen."""
+    headers = {f"x-minio-source-{name}": value for name, value in {"replication-request": "true", **source}.items()}
+    status, _, text = minio.signed_request("PUT", f"/{bucket}/{key}", data, headers, f"versionId={uuid.uuid4()}")
+    assert_equal(status, 200, text)
+
+
+def fill_bulk(minio):
+    s3 = minio.client(request_checksum_calculation="when_required")
+    s3.create_bucket(Bucket="bulk")
+    set_versioning(s3, "bulk", "Enabled")
+    keys = [f"{number % 7}/{number}" for number in range(BULK_KEYS)] * BULK_VERSIONS
+    with ThreadPoolExecutor(8) as threads:
+        list(threads.map(lambda key: minio.signed_request("PUT", f"/bulk/{key}", os.urandom(4000)), keys))
+    for number in range(8):
+        put_foreign(minio, "bulk", "ties", b"%d" % number, mtime=f"2024-01-01T00:00:00.123{number}Z")
+    s3.put_object(Bucket="bulk", Key="compressed.txt", Body=b"text " * 100_000)
+    s3.put_object(Bucket="bulk", Key="reduced", Body=b"x", StorageClass="REDUCED_REDUNDANCY")
+    s3.put_object(Bucket="bulk", Key="names-invalid-in-xml", Body=b"x", Metadata={"it's": "odd", "a&b": "c"})
+    put_multipart(s3, "bulk", "parts.txt", ServerSideEncryption="AES256")
+    put_multipart(s3, "bulk", "0/0-large", [PART, PART + 3, 2 * PART, 1])
+
+
+def interrupt(migration, is_due, *flags):
+    """Starts a pass, and kills it at the first progress report for which `is_due` holds."""
+    process = migration.spawn("migrate", "--json", "--workers", "2", *flags, "old", "new")
+    with contextlib.closing(process.stdout):
+        due = next((it for it in map(json.loads, process.stdout) if it.get("phase") == "copy" and is_due(it)), None)
+        process.kill()
+    assert_equal((process.wait(), due is not None), (-9, True), "the pass ended before it was killed")
+    assert due["etaSeconds"] is not None and due["bytesPerSecond"] > 0, due
+
+
+def test_interrupted_migration_ends_with_equal_listings_bytes_and_credentials():
+    with Minio(4, kms=True, variables=COMPRESSION) as old, Server() as new:
+        migration = Migration(old, new)
+        populate(migration)
+        fill_bulk(old)
+        files = stored_files(old)
+
+        forecast, findings = migration.migrate("--check")
+        assert_equal((findings, bucket_names(new)), ([], set()))
+        interrupt(migration, lambda it: it["bytesCopied"] > MIB, "--limit-download", "2MiB")
+        wait_until("a multipart upload was interrupted", lambda: has_uploads(new))
+        interrupt(migration, lambda it: it["versionsCopied"] > 100, "--limit-download", "6MiB")
+        summary, findings = migration.migrate("--verify-bytes")
+        assert 0 < summary["versionsCopied"] < forecast["versionsToCopy"] - 100, summary
+        assert_equal(findings, [])
+        assert_same(stored_files(old), files)
+        check_result(migration)
+        assert_equal(new.client().head_object(Bucket="bulk", Key="reduced")["StorageClass"], "REDUCED_REDUNDANCY")
+        migration.assert_fails("not a Sarsen deployment", "migrate", "--overwrite", "new", "old")
+
+
+def has_uploads(server):
+    s3 = server.client()
+    return any(s3.list_multipart_uploads(Bucket=name).get("Uploads") for name in bucket_names(server))
+
+
+def test_later_passes_copy_differences_and_keep_the_targets_own_data():
+    with Minio(kms=True) as old, Server(1) as new:
+        migration = Migration(old, new)
+        populate(migration)
+        migration.migrate()
+        check_later_pass(migration)
+        check_after_cutover(migration)
+        check_emptied_source(migration)
+
+
+def test_keys_that_minio_does_not_list_are_found():
+    with Minio(4) as old, Server(1) as new:
+        migration, s3 = Migration(old, new), old.client()
+        s3.create_bucket(Bucket="plain")
+        s3.put_object(Bucket="plain", Key="early/child", Body=b"early/child")
+        migration.migrate()
+        hidden = ["early/child", "a/b", "a/b/c", "a/d/e", "f/x2/y", "w[*/h", "f/x-/z"]
+        for key in ["early", "a", "a1", "f/x1", "f/x2", "f/x-", "f/xy/visible", "w[*", *hidden[1:]]:
+            s3.put_object(Bucket="plain", Key=key, Body=key.encode())
+        assert not set(hidden) & {it[0] for it in list_versions(old, "plain")}
+        for _ in range(2):
+            summary, findings = migration.migrate("--verify-bytes")
+            assert_equal(findings, [])
+        assert_equal(summary["versionsToCopy"], 0)
+        for key in hidden:
+            assert_equal(new.client().get_object(Bucket="plain", Key=key)["Body"].read(), key.encode())
+
+        set_versioning(s3, "plain", "Enabled")
+        assert_found(migration.migrate(code=1)[1], "difference: plain/a/b:", "Only its current version")
+
+
+def test_report_names_what_does_not_carry_over(tmp_path):
+    def webhook(name):
+        settings = {"ENABLE": "on", "ENDPOINT": "http://127.0.0.1:1/", "QUEUE_DIR": str(tmp_path / name)}
+        return {f"MINIO_NOTIFY_WEBHOOK_{key}_{name}": value for key, value in settings.items()}
+
+    variables = {**webhook("known"), **webhook("unknown")}
+    with Minio(kms=True, tls=True, variables=variables) as old, Server(1, variables=webhook("known")) as new:
+        migration, s3 = Migration(old, new), old.client()
+        s3.create_bucket(Bucket="mixed")
+        set_versioning(s3, "mixed", "Enabled")
+        s3.put_object(Bucket="mixed", Key="customer", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
+        s3.put_object(Bucket="mixed", Key="kms", Body=body(9), ServerSideEncryption="aws:kms", SSEKMSKeyId=KMS_KEY_NAME)
+        put_foreign(old, "mixed", "not-md5", b"data", mtime="2024-01-01T00:00:00Z", etag="1" * 32)
+        rules = [
+            {"QueueArn": f"arn:minio:sqs::{name}:webhook", "Events": [f"s3:{event}:*"]}
+            for name, event in (("known", "ObjectCreated"), ("unknown", "ObjectRemoved"))
+        ]
+        s3.put_bucket_notification_configuration(
+            Bucket="mixed", NotificationConfiguration={"QueueConfigurations": rules}
+        )
+
+        _, findings = migration.migrate("--check", code=1)
+        assert_found(findings, "mixed/customer", "SSE-C")
+        assert_found(findings, f"master key {KMS_KEY_NAME}")
+        assert_found(findings, "notification of bucket mixed", "unknown:webhook")
+        assert_equal((len(findings), bucket_names(new)), (3, set()))
+
+        migration("admin", "kms", "key", "create", "new", KMS_KEY_NAME)
+        summary, findings = migration.migrate("--verify-bytes", code=1)
+        assert_found(findings, "warning: mixed/not-md5", "does not match its ETag")
+        assert_equal((summary["versionsCopied"], summary["differences"]), (2, 2), findings)
+        (rule,) = new.client().get_bucket_notification_configuration(Bucket="mixed")["QueueConfigurations"]
+        assert rule["QueueArn"].endswith(":known:webhook"), rule
+        assert_equal(list_versions(new, "mixed"), list_versions(old, "mixed")[1:])
+
+
+def test_verification_of_bytes_finds_other_data_under_the_same_etag():
+    with Minio() as old, Server(1) as new:
+        migration = Migration(old, new)
+        old.client().create_bucket(Bucket="plain")
+        old.client().put_object(Bucket="plain", Key="key", Body=b"good")
+        migration.migrate()
+        ((_, _, modified, _, etag),) = list_versions(new, "plain")
+        new.client().delete_object(Bucket="plain", Key="key")
+        source = {"replication-request": "true", "mtime": modified.isoformat(), "etag": etag.strip('"')}
+        headers = {f"x-minio-source-{name}": value for name, value in source.items()}
+        assert_equal(new.signed_request("PUT", "/plain/key", b"evil", headers, "versionId=null")[0], 200)
+        migration.migrate()
+        assert_found(migration.migrate("--verify-bytes", code=1)[1], "plain/key", "other data")
