@@ -69,7 +69,7 @@ def assert_same(got, want):
 def put_multipart(s3, bucket, key, sizes=(PART + 1, 7), **options):
     checksum = {name: options[name] for name in options if name == "ChecksumAlgorithm"}
     upload = create_upload(s3, bucket, key, **options)
-    parts = {2 * index + 1: body(size, index) for index, size in enumerate(sizes, 1)}
+    parts = {2 * index + 1: body(index, size) for index, size in enumerate(sizes, 1)}
     if checksum:
         parts = dict(enumerate(parts.values(), 1))
     return complete_upload(s3, bucket, key, upload, upload_parts(s3, bucket, key, upload, parts, **checksum))
@@ -89,16 +89,16 @@ def populate(migration):
     headers = {"CacheControl": "no-store", "ContentDisposition": "inline", "ContentLanguage": "en", "Expires": UNTIL}
     described = {"ContentType": "text/x", "Metadata": {"owner": "ann"}, "Tagging": "a=b%20c&d=%2B", **headers}
     s3.put_object(Bucket="plain", Key="described", Body=b"text", ChecksumAlgorithm="SHA256", **described)
-    s3.put_object(Bucket="plain", Key="sse", Body=body(200_000, 1), ServerSideEncryption="AES256")
+    s3.put_object(Bucket="plain", Key="sse", Body=body(1, 200_000), ServerSideEncryption="AES256")
     put_multipart(s3, "plain", "multipart-sse", ServerSideEncryption="AES256", **described)
     put_multipart(s3, "plain", "one-part", [9], ChecksumAlgorithm="CRC32")
 
     s3.put_object(Bucket="history", Key="doc", Body=b"before versioning")
     set_versioning(s3, "history", "Enabled")
     for number in range(3):
-        s3.put_object(Bucket="history", Key="doc", Body=body(10, number), Tagging=f"n={number}")
+        s3.put_object(Bucket="history", Key="doc", Body=body(number, 10), Tagging=f"n={number}")
         s3.delete_object(Bucket="history", Key="gone")
-        s3.put_object(Bucket="history", Key="gone", Body=body(10, number))
+        s3.put_object(Bucket="history", Key="gone", Body=body(number, 10))
     s3.put_object(Bucket="history", Key="folder/")
     put_multipart(s3, "history", "multipart", ChecksumAlgorithm="CRC32")
     set_versioning(s3, "history", "Suspended")
