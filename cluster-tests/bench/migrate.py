@@ -57,7 +57,11 @@ def run(options, report):
         "Each program copies a bucket from MinIO to an empty Sarsen, both with four drives. The time of"
         f" `{MIGRATE}` includes its scan, its search for hidden keys and its verification."
     )
-    sets = {"few": (options.small // 10, 4 * KIB), "small": (options.small, 4 * KIB), "large": (options.large, 32 * MIB)}
+    sets = {
+        "few": (options.small // 10, 4 * KIB),
+        "small": (options.small, 4 * KIB),
+        "large": (options.large, 32 * MIB),
+    }
     peaks = {}
     with MinioDeployment(options, "MinIO", binary=find_program("minio", "minio-server")) as source:
         for bucket, (count, size) in sets.items():
@@ -74,7 +78,9 @@ def run(options, report):
                 report.add(f"{label}: peak MiB of `{name}`", number(max(it["memory_mib"] for it in runs)))
             if MIRROR in results:
                 ratios = [other["seconds"] / own["seconds"] for own, other in zip(results[MIGRATE], results[MIRROR])]
-                report.add(f"{label}: speed relative to `{MIRROR}`", spread(ratios), "≥ 1", statistics.median(ratios) >= 1)
+                report.add(
+                    f"{label}: speed relative to `{MIRROR}`", spread(ratios), "≥ 1", statistics.median(ratios) >= 1
+                )
     growth = peaks["small"] / peaks["few"]
     label = "Peak memory with ten times the objects, relative"
     report.add(label, number(growth), f"≤ {MEMORY_GROWTH_MAX}", growth <= MEMORY_GROWTH_MAX)

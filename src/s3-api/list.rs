@@ -164,6 +164,7 @@ pub(crate) async fn versions(
         object: entry.as_listed(handler, request.keys.bucket),
         version: entry.header.version,
         is_latest: entry.is_latest,
+        is_imported: entry.header.foreign.is_some() && !entry.header.is_replica(),
     });
     let page = Page {
         entries: &versions.collect::<Vec<_>>(),

@@ -8,17 +8,16 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method};
 use s3_types::{
-    Checksum, ChecksumType, Document, ObjectChecksum, combine_crcs, composite_checksum, iso8601,
-    multipart_etag,
+    Checksum, ChecksumType, Document, ObjectChecksum, combine_crcs, composite_checksum,
+    iso8601_nanos, multipart_etag,
 };
-use types::Timestamp;
+use types::NanoTimestamp;
 
 use crate::body::ByteStream;
 use crate::error::Error;
 use crate::request::{ApiRequest, ApiResponse, child_text};
 use crate::version::{
-    ForeignPart, ForeignVersion, NANOS_PER_MILLI, NULL_VERSION, RemoteKey, STORAGE_CLASS,
-    set_header,
+    ForeignPart, ForeignVersion, NULL_VERSION, RemoteKey, STORAGE_CLASS, set_header,
 };
 
 /// How many parts of one version are uploaded concurrently.
@@ -367,7 +366,5 @@ fn change_headers(version: &ForeignVersion) -> Result<HeaderMap, Error> {
 
 /// Formats nanoseconds since the Unix epoch as in RFC 3339.
 fn format_time(nanos: u64) -> String {
-    let millis = iso8601(Timestamp::from_millis(nanos / NANOS_PER_MILLI));
-    let fraction = nanos % NANOS_PER_MILLI;
-    format!("{}{fraction:06}Z", millis.trim_end_matches('Z'))
+    iso8601_nanos(NanoTimestamp::from_nanos(nanos))
 }

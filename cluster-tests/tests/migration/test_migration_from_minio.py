@@ -147,7 +147,9 @@ def test_report_names_what_does_not_carry_over(tmp_path):
         s3.create_bucket(Bucket="mixed")
         set_versioning(s3, "mixed", "Enabled")
         s3.put_object(Bucket="mixed", Key="customer", SSECustomerAlgorithm="AES256", SSECustomerKey="k" * 32)
-        s3.put_object(Bucket="mixed", Key="kms", Body=body(1, 9), ServerSideEncryption="aws:kms", SSEKMSKeyId=KMS_KEY_NAME)
+        s3.put_object(
+            Bucket="mixed", Key="kms", Body=body(1, 9), ServerSideEncryption="aws:kms", SSEKMSKeyId=KMS_KEY_NAME
+        )
         put_foreign(old, "mixed", "not-md5", b"data", mtime="2024-01-01T00:00:00Z", etag="1" * 32)
         rules = [
             {"QueueArn": f"arn:minio:sqs::{name}:webhook", "Events": [f"s3:{event}:*"]}

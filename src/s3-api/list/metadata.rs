@@ -14,6 +14,7 @@ use types::{BucketName, ObjectKey, StorageClass};
 use super::Entry;
 use crate::handler::S3Handler;
 use crate::metadata::envelope_kind;
+use crate::object::lock;
 use crate::request::S3Request;
 use crate::request::authorization::{LISTING_KEYS, authorize_version, look_up};
 
@@ -75,10 +76,15 @@ async fn read(
             .and_then(|grant| grant.recheck_tags(ctx, entry.version, &found))
             .map_err(|error| explain_denial(error, action).with_detail("Key", key.as_str()))?;
     }
+    let lock = lock::readable_headers(req, (bucket, &key, entry.version), &found);
+    let (header, mut metadata) = (found.header, metadata_of(found));
+    metadata
+        .system
+        .extend(lock.map(|(name, value)| (name.to_owned(), value)));
     Ok(Some(Entry {
         // The object may have been replaced. All fields must describe the same version.
-        header: found.header,
-        metadata: Some(metadata_of(found)),
+        header,
+        metadata: Some(metadata),
         ..entry
     }))
 }

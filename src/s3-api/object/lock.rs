@@ -68,6 +68,18 @@ pub(crate) fn add_headers(
     target: VersionTarget<'_>,
     found: &StoredVersion,
 ) -> S3Response {
+    let headers = readable_headers(req, target, found);
+    headers.fold(response, |response, (name, value)| {
+        response.with_header_str(name, &value)
+    })
+}
+
+/// Returns the headers for those parts of a version's lock that the caller may read.
+pub(crate) fn readable_headers(
+    req: &S3Request,
+    target: VersionTarget<'_>,
+    found: &StoredVersion,
+) -> impl Iterator<Item = (&'static str, String)> + use<> {
     let (lock, is_allowed) = (found.metadata.lock, |action| {
         is_allowed_on(req, action, target, found)
     });
@@ -81,11 +93,7 @@ pub(crate) fn add_headers(
     let legal_hold = legal_hold
         .into_iter()
         .flat_map(s3_types::legal_hold_headers);
-    retention
-        .chain(legal_hold)
-        .fold(response, |response, (name, value)| {
-            response.with_header_str(name, &value)
-        })
+    retention.chain(legal_hold)
 }
 
 pub(crate) async fn get_retention(

@@ -27,6 +27,8 @@ pub struct ListedVersion<'a> {
     pub version: VersionId,
     /// Whether it is the current one.
     pub is_latest: bool,
+    /// Whether a migration wrote it. Only a listing with metadata reports this.
+    pub is_imported: bool,
 }
 
 /// Serializes the `ListObjectVersions` response. The page's position is a key and version ID, or a
@@ -74,6 +76,9 @@ pub fn version_list(
             if let Some(metadata) = object.metadata {
                 metadata.write(d);
             }
+            if entry.is_imported && scope.with_metadata {
+                d.unescaped_text("Imported", true);
+            }
         });
     }
     page.write_prefixes(&mut document, scope.encoding);
@@ -116,11 +121,13 @@ mod tests {
             object,
             version: version_id,
             is_latest: true,
+            is_imported: true,
         };
         let version = ListedVersion {
             kind: VersionKind::Version,
             version: VersionId::Null,
             is_latest: false,
+            is_imported: true,
             ..marker
         };
         let page = Page {
