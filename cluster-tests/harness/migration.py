@@ -66,12 +66,11 @@ def assert_same(got, want):
         assert got.get(name) == want.get(name), f"{name}:\n got {got.get(name)}\nwant {want.get(name)}"
 
 
-def put_multipart(s3, bucket, key, sizes=(PART + 1, 7), **options):
+def put_multipart(s3, bucket, key, sizes=(PART + 1, 7), step=1, **options):
+    """Uploads parts of these sizes, whose numbers are multiples of `step`."""
     checksum = {name: options[name] for name in options if name == "ChecksumAlgorithm"}
     upload = create_upload(s3, bucket, key, **options)
-    parts = {2 * index + 1: body(index, size) for index, size in enumerate(sizes, 1)}
-    if checksum:
-        parts = dict(enumerate(parts.values(), 1))
+    parts = {step * index: body(index, size) for index, size in enumerate(sizes, 1)}
     return complete_upload(s3, bucket, key, upload, upload_parts(s3, bucket, key, upload, parts, **checksum))
 
 

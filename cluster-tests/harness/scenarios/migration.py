@@ -6,6 +6,7 @@ They run in this order on a source that `populate` has filled.
 import datetime
 
 from harness import SECRET, assert_equal, assert_error
+from harness.admin_api import admin_request
 from harness.migration import UNTIL, assert_found, assert_same, changes, inventory, list_versions, set_versioning
 
 
@@ -36,7 +37,7 @@ def check_result(migration):
     assert_equal(rule["NoncurrentVersionExpiration"], {"NoncurrentDays": 400})
     assert "1GiB" in migration("quota", "info", "new/plain")
     assert_equal(len(new.get_bucket_tagging(Bucket="plain")["TagSet"]), 2)
-    new.get_bucket_encryption(Bucket="history")
+    assert b"history/bucket-encryption.xml" in admin_request(migration.new, "GET", "export-bucket-metadata")
     for key in ("sse", "multipart-sse"):
         assert_equal(new.head_object(Bucket="plain", Key=key)["ServerSideEncryption"], "AES256", key)
     for bucket, key, field in (("plain", "described", "ChecksumSHA256"), ("history", "multipart", "ChecksumCRC32")):

@@ -66,6 +66,7 @@ def fill_bulk(minio):
     s3.put_object(Bucket="bulk", Key="reduced", Body=b"x", StorageClass="REDUCED_REDUNDANCY")
     s3.put_object(Bucket="bulk", Key="names-invalid-in-xml", Body=b"x", Metadata={"it's": "odd", "a&b": "c"})
     put_multipart(s3, "bulk", "parts.txt", ServerSideEncryption="AES256")
+    put_multipart(s3, "bulk", "gaps", step=3)
     put_multipart(s3, "bulk", "0/0-large", [PART, PART + 3, 2 * PART, 1])
 
 
@@ -151,6 +152,7 @@ def test_report_names_what_does_not_carry_over(tmp_path):
             Bucket="mixed", Key="kms", Body=body(1, 9), ServerSideEncryption="aws:kms", SSEKMSKeyId=KMS_KEY_NAME
         )
         put_foreign(old, "mixed", "not-md5", b"data", mtime="2024-01-01T00:00:00Z", etag="1" * 32)
+        migration("encrypt", "set", "sse-kms", KMS_KEY_NAME, "old/mixed")
         rules = [
             {"QueueArn": f"arn:minio:sqs::{name}:webhook", "Events": [f"s3:{event}:*"]}
             for name, event in (("known", "ObjectCreated"), ("unknown", "ObjectRemoved"))
@@ -169,6 +171,7 @@ def test_report_names_what_does_not_carry_over(tmp_path):
         summary, findings = migration.migrate("--verify-bytes", code=1)
         assert_found(findings, "warning: mixed/not-md5", "does not match its ETag")
         assert_equal((summary["versionsCopied"], summary["differences"]), (2, 2), findings)
+        assert KMS_KEY_NAME in migration("encrypt", "info", "new/mixed")
         (rule,) = new.client().get_bucket_notification_configuration(Bucket="mixed")["QueueConfigurations"]
         assert rule["QueueArn"].endswith(":known:webhook"), rule
         assert_equal(list_versions(new, "mixed"), list_versions(old, "mixed")[1:])

@@ -1,6 +1,7 @@
 //! Reads and writes the settings of buckets.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::Cursor;
 
 use admin_types::buckets::BucketQuota;
 use auth::Policy;
@@ -10,6 +11,7 @@ use s3_client::{AdminRequest, ApiRequest, Error, S3Client, child_text};
 use s3_types::{Document, Element, Encryption, S3Error, TagSet, TagTarget};
 use serde_json::{Value, json};
 use types::BucketName;
+use zip::ZipArchive;
 
 use super::{Change, Entry, Setting, Settings, Timing, sort_policy};
 use crate::context::Context;
@@ -153,6 +155,12 @@ pub(super) async fn read(
             body => (kind.parse(&bucket, &body?, arns))
                 .unwrap_or_else(|error| Some(Entry::unsupported(error.message))),
         };
+        if kind == BucketSetting::Encryption
+            && entry.is_some()
+            && !has_own_encryption(client, &bucket).await?
+        {
+            return Ok(None);
+        }
         Ok::<_, Error>(entry.map(|entry| (Setting::Bucket(bucket, kind), entry)))
     };
     let mut settings = Vec::new();
@@ -162,6 +170,17 @@ pub(super) async fn read(
     let entries = stream::iter(settings).map(read).buffered(CONCURRENT_READS);
     let entries: Vec<_> = entries.try_collect().await?;
     Ok(entries.into_iter().flatten().collect())
+}
+
+/// Returns whether a bucket has an encryption setting. For one without, GetBucketEncryption on
+/// Sarsen returns the server's default, as on AWS.
+async fn has_own_encryption(client: &S3Client, bucket: &str) -> Result<bool, Error> {
+    let request = AdminRequest::new(client, Method::GET, "export-bucket-metadata");
+    let archive = request.query("bucket", bucket).read_bytes().await?;
+    let invalid = |_| Error::InvalidResponse(format!("{}/{bucket}", client.name()));
+    let archive = ZipArchive::new(Cursor::new(archive)).map_err(invalid)?;
+    let file = format!("{bucket}/bucket-encryption.xml");
+    Ok(archive.index_for_name(&file).is_some())
 }
 
 /// Applies the changes to bucket settings, and reports those that the target rejects.
