@@ -6,9 +6,10 @@ from datetime import UTC, datetime
 
 import pytest
 
-from harness import MIB, assert_error, body
+from harness import MIB, assert_error, body, wait_until
 from harness.foreign import replication_user
 from harness.iam import SECRET
+from harness.lifecycle import EXPIRY_SECONDS, put_rules, rule
 from harness.object_lock import assert_protected, locked_bucket
 from harness.s3 import get_tags, list_keys, put, versioned_bucket
 
@@ -94,6 +95,16 @@ def test_versions_keep_their_identity_and_order_whatever_their_arrival(server):
     assert list_keys(s3, bucket) == []
     local = put(s3, bucket, "k", b"local", IfNoneMatch="*")
     assert paged_ids(s3, bucket) == [local, marker.id, oldest.id]
+
+
+def test_lifecycle_keeps_the_newest_versions_not_the_last_to_arrive(server):
+    s3 = server.client()
+    bucket = versioned_bucket(server, s3)
+    versions = [Foreign(server, bucket, at(0, year)) for year in (2022, 2023, 2020, 2021)]
+    assert [version.put() for version in versions] == [200] * 4
+    put_rules(s3, bucket, rule("keep one", NoncurrentVersionExpiration={"NewerNoncurrentVersions": 1}))
+    wait_until("two versions remain", lambda: len(paged_ids(s3, bucket)) == 2, EXPIRY_SECONDS)
+    assert paged_ids(s3, bucket) == [versions[1].id, versions[0].id]
 
 
 def test_import_into_an_unversioned_bucket_keeps_the_newest_null_version(server):

@@ -214,7 +214,6 @@ IGNORED_FIELDS = [
     ("PutObject", "x-amz-user-agent", "aws-sdk-js"),
     ("PutObject", "?x-id", "PutObject"),
     ("GetObject", "x-minio-source-proxy-request", "false"),
-    ("GetObject", "x-minio-check-replication-ready", "true"),
 ]
 
 SUPPORTED_VALUES = [

@@ -170,8 +170,8 @@ impl ForeignWorkload {
                 ..
             } = self.sources.lock()[index].clone();
             match rng.below(32) {
-                0..=17 => self.send(&client, index, true, rng.one_in(4)).await?,
-                18..=27 => self.send(&client, index, false, false).await?,
+                0..=17 => self.send(&client, index, true, &mut rng).await?,
+                18..=27 => self.send(&client, index, false, &mut rng).await?,
                 28 => {
                     let body = self.history.new_value().1;
                     client
@@ -202,8 +202,9 @@ impl ForeignWorkload {
         client: &Client,
         index: usize,
         is_import: bool,
-        in_parts: bool,
+        rng: &mut Rng,
     ) -> Result<(), String> {
+        let in_parts = is_import && rng.one_in(4);
         let mut before = self.sources.lock()[index].clone();
         self.sources.lock()[index].requests(is_import).0.sent += 1;
         let (key, version) = (before.key, before.version);
