@@ -91,8 +91,7 @@ def test_minio_replicates_versions_deletes_tags_and_locks():
         for pair in pairs:
             wait_for_equal_buckets(*pair)
 
-        for history in versions[:5]:
-            old.delete_object(Bucket=source, Key=history[0]["Key"])
+        markers = [old.delete_object(Bucket=source, Key=history[0]["Key"])["VersionId"] for history in versions[:5]]
         for number, history in enumerate(versions[5:11]):
             old.delete_object(**history[number % 3])
         old.put_object_tagging(**versions[11][0], Tagging={"TagSet": [{"Key": "changed", "Value": "yes"}]})
@@ -101,6 +100,10 @@ def test_minio_replicates_versions_deletes_tags_and_locks():
         old.put_object_retention(**retained, Retention={"Mode": "COMPLIANCE", "RetainUntilDate": in_days(2)})
         for pair in pairs:
             wait_for_equal_buckets(*pair)
+
+        old.delete_object(Bucket=source, Key="key00", VersionId=markers[0])
+        wait_for_equal_buckets(*pairs[0])
+        assert new.get_object(Bucket=target, Key="key00")["Body"].read() == b"0 2"
 
         for entry in new.list_object_versions(Bucket=target)["Versions"]:
             version = {"Key": entry["Key"], "VersionId": entry["VersionId"]}

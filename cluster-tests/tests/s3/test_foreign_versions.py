@@ -6,9 +6,9 @@ from datetime import UTC, datetime
 
 import pytest
 
-from harness import MIB, assert_error, body, wait_until
+from harness import MIB, assert_error, body, sign, wait_until
 from harness.foreign import replication_user
-from harness.iam import SECRET
+from harness.iam import SECRET, new_policy, new_user, statement
 from harness.lifecycle import EXPIRY_SECONDS, put_rules, rule
 from harness.object_lock import assert_protected, locked_bucket
 from harness.s3 import get_tags, list_keys, put, versioned_bucket
@@ -196,6 +196,44 @@ def test_each_request_needs_its_replication_permission(server):
         credentials = {"user": replication_user(server, without), "secret": SECRET}
         version, marker = (Foreign(server, bucket, at(nanos), **credentials) for nanos in (1, 2))
         assert [version.put(), version.update(tags("a=b", at(3))), marker.mark(), version.remove()] == expected, without
+
+
+def credentials_with(server, *statements):
+    return {"user": new_user(server, new_policy(server, *statements))[0], "secret": SECRET}
+
+
+def test_only_the_governance_retention_of_a_replica_yields_without_the_bypass_permission(server):
+    bucket = locked_bucket(server)
+    allow, deny = statement("Allow", "s3:*Object*", "*"), statement("Deny", "s3:BypassGovernanceRetention", "*")
+    for replica, statements, status in [(False, [allow], 403), (True, [allow], 200), (True, [allow, deny], 403)]:
+        version = Foreign(server, bucket, at(0), replica=replica, **credentials_with(server, *statements))
+        assert version.put(headers=retention("GOVERNANCE", at(0, 2200), at(1))) == 200
+        version.headers["x-amz-replication-status"] = "REPLICA"
+        assert version.update(retention("", "", at(2))) == status, (replica, statements)
+
+
+def test_deny_of_the_ordinary_operation_applies(server):
+    s3 = server.client()
+    bucket = versioned_bucket(server, s3)
+    is_kept = {"StringEquals": {"s3:ExistingObjectTag/keep": "true"}}
+    deny = statement("Deny", ["s3:DeleteObjectVersion", "s3:DeleteObjectTagging"], "*", Condition=is_kept)
+    credentials = credentials_with(server, statement("Allow", "s3:*", "*"), deny)
+    for key, expected in [("true", [403, 403, 403, 403]), ("false", [200, 200, 204, 204])]:
+        version, newer = (Foreign(server, bucket, at(0, year), "null", key, **credentials) for year in (2020, 2021))
+        assert version.put(headers=tags(f"keep={key}", at(1))) == 200
+        assert [version.update(tags("", at(2))), newer.put(), newer.mark(), newer.remove()] == expected
+
+
+def test_replication_headers_must_be_signed(server):
+    version = Foreign(server, versioned_bucket(server, server.client()), at(0))
+    query = f"versionId={version.id}"
+    signed = sign("PUT", server.address, version.path, query, {**version.headers, "x-minio-source-mtime": at(0)}, b"")
+    for added, status in [
+        ({"x-minio-source-replication-retention-timestamp": at(0, 2500)}, 403),
+        ({"x-sarsen-source-version-mtime": at(0)}, 403),
+        ({}, 200),
+    ]:
+        assert server.raw_request("PUT", f"{version.path}?{query}", b"", {**signed, **added})[0] == status, added
 
 
 def test_probes_and_invalid_requests_write_nothing(server):

@@ -26,6 +26,8 @@ const RETRIED_REQUEST_LEN_MAX: usize = 16 << 10;
 
 /// MinIO's headers that make a request affect other objects than the one in its path.
 const EXTENSION_HEADERS: [&str; 2] = ["x-minio-extract", "x-minio-force-delete"];
+/// The prefixes of the headers that must be signed: those of AWS and of the replication protocol.
+const SIGNED_PREFIXES: [&str; 3] = ["x-amz-", "x-minio-source-", "x-sarsen-source-"];
 
 /// Proof that a request was signed with an access key's secret. Only verification creates it.
 #[derive(Debug)]
@@ -190,8 +192,8 @@ impl ClaimV4 {
         }
     }
 
-    /// Checks that `host`, all `x-amz-*` headers and [`EXTENSION_HEADERS`] are signed, so that an
-    /// intermediary cannot add one.
+    /// Checks that `host`, [`EXTENSION_HEADERS`] and all headers with [`SIGNED_PREFIXES`] are
+    /// signed, so that an intermediary cannot add one.
     ///
     /// Two are exempt: `x-amz-content-sha256` is always part of the canonical request, and
     /// CloudFront's `x-amz-cf-id` has no effect here.
@@ -201,7 +203,12 @@ impl ClaimV4 {
             .headers
             .keys()
             .map(|name| name.as_str())
-            .filter(|name| name.starts_with("x-amz-") || EXTENSION_HEADERS.contains(name))
+            .filter(|name| {
+                SIGNED_PREFIXES
+                    .iter()
+                    .any(|prefix| name.starts_with(prefix))
+                    || EXTENSION_HEADERS.contains(name)
+            })
             .filter(|name| !matches!(*name, "x-amz-content-sha256" | "x-amz-cf-id"))
             .filter(|name| !signed(name))
             .collect();

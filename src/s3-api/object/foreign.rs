@@ -1,7 +1,7 @@
 //! Writes that copy a change from another deployment: inbound replication and migration (decision
 //! 0066).
 
-use auth::{Action, Resource};
+use auth::Action;
 use http::header::HeaderName;
 use http::{HeaderMap, StatusCode};
 use s3_types::{
@@ -17,6 +17,7 @@ use crate::handler::S3Handler;
 use crate::object::lock::check_new_lock;
 use crate::object::{delete_one, delete_response, with_version, write};
 use crate::request::S3Request;
+use crate::request::authorization::{VersionTarget, check_version_not_denied, look_up};
 use crate::request::body::RequestBody;
 use crate::response::S3Response;
 use crate::sse::{self, ObjectRef, SseMode};
@@ -131,11 +132,9 @@ async fn merge(
     check_new_lock(&bucket, new.lock, req)?;
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(name, bucket.id())?;
-    // The source has authorized the bypass, and MinIO's replication policies do not grant it.
-    let (bypass, object) = (
-        Action::BypassGovernanceRetention,
-        Resource::Object(name.clone(), key.clone()),
-    );
+    let version = foreign.require_version()?;
+    let bypass_governance = foreign.changed.retention.is_some()
+        && may_weaken_retention(handler, req, (name, key, Some(version))).await?;
     let metadata = ForeignMetadata {
         origin: foreign.origin,
         modified: foreign.require_modified()?.to_timestamp(),
@@ -145,12 +144,8 @@ async fn merge(
             changed: foreign.changed,
             ..ObjectMetadata::default()
         },
-        bypass_governance: req
-            .ctx
-            .check_not_denied(&req.state, bypass, &object)
-            .is_ok(),
+        bypass_governance,
     };
-    let version = foreign.require_version()?;
     let merged = handler.store.merge_metadata(
         bucket.id(),
         key,
@@ -162,6 +157,27 @@ async fn merge(
         .await
         .map(drop)
         .map_err(|error| map_store_error(&error))
+}
+
+/// Returns whether the request may weaken the GOVERNANCE retention of a version.
+///
+/// For a replica, the source has authorized the bypass, and MinIO's replication policies do not
+/// grant it. Any other version needs the permission.
+async fn may_weaken_retention(
+    handler: &S3Handler,
+    req: &S3Request,
+    target @ (name, key, version): VersionTarget<'_>,
+) -> Result<bool, S3Error> {
+    let action = Action::BypassGovernanceRetention;
+    let found = look_up(handler, req.bucket(name)?.id(), key, version).await?;
+    let decision = match found.is_some_and(|found| found.header.is_replica()) {
+        true => check_version_not_denied(handler, &req.ctx, &req.state, action, target).await,
+        false => req.authorize(handler, action, target).await.map(drop),
+    };
+    match decision {
+        Err(error) if error.code == ErrorCode::AccessDenied => Ok(false),
+        decision => decision.map(|()| true),
+    }
 }
 
 /// Handles `DeleteObject`, which creates a delete marker or removes a version. Repeating either

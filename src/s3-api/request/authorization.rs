@@ -1,7 +1,7 @@
 //! S3-specific authorization rules.
 
 use auth::{Action, ConditionValues, Identity, Permit, PolicySet, Resource};
-use cluster_state::State;
+use cluster_state::{State, Versioning};
 use crypto::EnvelopeKind;
 use iam::RequestContext;
 use s3_types::{CopyObject, Directive, ErrorCode, ForeignRequest, Op, S3Error, TagSet, key_arn};
@@ -60,7 +60,7 @@ pub(crate) async fn authorize_op(
     ctx: &RequestContext,
     state: &State,
     (op, foreign): (&Op, Option<&ForeignRequest>),
-    mut action: Action,
+    action: Action,
 ) -> Result<Option<Grant>, S3Error> {
     let resource = match (op.bucket(), op.key()) {
         (Some(bucket), _) if matches!(op, Op::DeleteObjects(_)) => {
@@ -74,30 +74,9 @@ pub(crate) async fn authorize_op(
             return Ok(None);
         }
         (Some(bucket), Some(key)) => {
-            let version = (bucket, key, op.version());
-            if new_tags(op).is_some_and(|tags| !tags.is_empty()) {
-                check_tagging_allowed(ctx, state, bucket, key)?;
-            }
-            let target = (bucket, key, foreign.map_or(op.version(), |it| it.version));
-            for action in additional_actions(op, foreign) {
-                authorize_version(handler, ctx, state, action, target).await?;
-            }
-            if foreign.is_some() && action == Action::DeleteObjectVersion {
-                // MinIO's replication policies grant only `s3:DeleteObject`.
-                ctx.check_not_denied(
-                    state,
-                    action,
-                    &Resource::Object(bucket.clone(), key.clone()),
-                )?;
-                action = Action::DeleteObject;
-            }
-            let mut grant = authorize_version(handler, ctx, state, action, version).await;
-            if grant.is_err()
-                && let Some(ctx) = Box::pin(with_upload_keys(handler, ctx, state, op)).await
-            {
-                grant = authorize_version(handler, &ctx, state, action, version).await;
-            }
-            return grant.map(Some);
+            let grant =
+                authorize_object_op(handler, (ctx, state), (op, foreign), action, (bucket, key));
+            return grant.await.map(Some);
         }
         (Some(bucket), None) => Resource::Bucket(bucket.clone()),
         (None, _) => Resource::Service,
@@ -135,6 +114,45 @@ pub(crate) async fn authorize_op(
     }))
 }
 
+/// Authorizes an operation on an object.
+async fn authorize_object_op(
+    handler: &S3Handler,
+    (ctx, state): (&RequestContext, &State),
+    (op, foreign): (&Op, Option<&ForeignRequest>),
+    mut action: Action,
+    (bucket, key): (&BucketName, &ObjectKey),
+) -> Result<Grant, S3Error> {
+    let version = (bucket, key, op.version());
+    if new_tags(op).is_some_and(|tags| !tags.is_empty()) {
+        check_tagging_allowed(ctx, state, bucket, key)?;
+    }
+    let target = (bucket, key, foreign.map_or(op.version(), |it| it.version));
+    for action in additional_actions(op, foreign) {
+        authorize_version(handler, ctx, state, action, target).await?;
+    }
+    if let Some(foreign) = foreign {
+        Box::pin(check_effects_not_denied(
+            handler,
+            ctx,
+            state,
+            (op, foreign),
+            target,
+        ))
+        .await?;
+        // MinIO's replication policies grant only `s3:DeleteObject`.
+        if action == Action::DeleteObjectVersion {
+            action = Action::DeleteObject;
+        }
+    }
+    let mut grant = authorize_version(handler, ctx, state, action, version).await;
+    if grant.is_err()
+        && let Some(ctx) = Box::pin(with_upload_keys(handler, ctx, state, op)).await
+    {
+        grant = authorize_version(handler, &ctx, state, action, version).await;
+    }
+    grant
+}
+
 /// Returns the actions that an operation on an object requires besides its own.
 fn additional_actions(
     op: &Op,
@@ -162,6 +180,39 @@ fn additional_actions(
     required
         .into_iter()
         .filter_map(|(action, is_required)| is_required.then_some(action))
+}
+
+/// Fails if a policy denies the ordinary operation that has the effect of a foreign write. MinIO's
+/// replication policies do not allow these actions, so only an explicit Deny fails.
+async fn check_effects_not_denied(
+    handler: &S3Handler,
+    ctx: &RequestContext,
+    state: &State,
+    (op, foreign): (&Op, &ForeignRequest),
+    target @ (bucket, key, version): VersionTarget<'_>,
+) -> Result<(), S3Error> {
+    let is_delete = matches!(op, Op::DeleteObject(_));
+    let mut removes_version = is_delete && !foreign.is_delete_marker;
+    let bucket = state.buckets.get(bucket.as_str());
+    // With versioning enabled, no ordinary write replaces the null version.
+    if let Some(bucket) = bucket.filter(|it| it.versioning == Versioning::Enabled)
+        && version == Some(VersionId::Null)
+        && !matches!(op, Op::CopyObject(_))
+    {
+        removes_version |= look_up(handler, bucket.id(), key, version).await?.is_some();
+    }
+    let sets_tags = foreign.changed.tags.is_some();
+    let clears_tags = sets_tags && new_tags(op).is_none_or(TagSet::is_empty);
+    for (action, applies) in [
+        (Action::DeleteObjectVersion, removes_version),
+        (Action::PutObjectVersionTagging, sets_tags),
+        (Action::DeleteObjectVersionTagging, clears_tags),
+    ] {
+        if applies {
+            check_version_not_denied(handler, ctx, state, action, target).await?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a bucket exists and `s3:CreateBucket` is allowed on `bucket/*`.
@@ -242,20 +293,11 @@ pub(crate) async fn authorize_version(
     ctx: &RequestContext,
     state: &State,
     action: Action,
-    (bucket, key, version): VersionTarget<'_>,
+    target @ (bucket, key, version): VersionTarget<'_>,
 ) -> Result<Grant, S3Error> {
-    let resource = Resource::Object(bucket.clone(), key.clone());
-    let policy_set = ctx.policy_set(state, &resource)?;
+    let (resource, policy_set, extra) =
+        prepare_decision(handler, ctx, state, action, target).await?;
     let existing = state.buckets.get(bucket.as_str());
-    let (uses_tags, mut tags) = (policy_set.uses_object_tags(), Vec::new());
-    if let Some(bucket) = existing.filter(|_| uses_tags) {
-        let found = look_up(handler, bucket.id(), key, version).await?;
-        tags = found.map_or(tags, |found| found.metadata.tags);
-    }
-    let extra = version_conditions(version, &tags);
-    for related in action.denied_with() {
-        ctx.check_not_denied_by(&policy_set, *related, &resource, &extra)?;
-    }
     let permit = match ctx.authorize_with(&policy_set, action, resource.clone(), &extra) {
         // `mc` requests the version ID that it has just seen. `s3:GetObject` suffices if that is
         // the current version.
@@ -269,11 +311,47 @@ pub(crate) async fn authorize_version(
         }
         permit => permit?,
     };
-    let tag_policies = uses_tags.then_some(policy_set);
+    let tag_policies = policy_set.uses_object_tags().then_some(policy_set);
     Ok(Grant {
         permit,
         tag_policies,
     })
+}
+
+/// Like [`authorize_version`], but fails only if the action is explicitly denied.
+pub(crate) async fn check_version_not_denied(
+    handler: &S3Handler,
+    ctx: &RequestContext,
+    state: &State,
+    action: Action,
+    target: VersionTarget<'_>,
+) -> Result<(), S3Error> {
+    let (resource, policy_set, extra) =
+        prepare_decision(handler, ctx, state, action, target).await?;
+    ctx.check_not_denied_by(&policy_set, action, &resource, &extra)
+}
+
+/// Returns the resource, policies and condition values that decide an action on a version. Fails
+/// if a related action is denied.
+async fn prepare_decision(
+    handler: &S3Handler,
+    ctx: &RequestContext,
+    state: &State,
+    action: Action,
+    (bucket, key, version): VersionTarget<'_>,
+) -> Result<(Resource, PolicySet, ConditionValues), S3Error> {
+    let resource = Resource::Object(bucket.clone(), key.clone());
+    let policy_set = ctx.policy_set(state, &resource)?;
+    let (existing, mut tags) = (state.buckets.get(bucket.as_str()), Vec::new());
+    if let Some(bucket) = existing.filter(|_| policy_set.uses_object_tags()) {
+        let found = look_up(handler, bucket.id(), key, version).await?;
+        tags = found.map_or(tags, |found| found.metadata.tags);
+    }
+    let extra = version_conditions(version, &tags);
+    for related in action.denied_with() {
+        ctx.check_not_denied_by(&policy_set, *related, &resource, &extra)?;
+    }
+    Ok((resource, policy_set, extra))
 }
 
 /// Returns whether an action is allowed on a version whose tags are already known.

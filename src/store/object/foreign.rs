@@ -22,10 +22,6 @@ use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{LEASE_LOST, Lease};
 
-/// How far a local write advances its time to follow a local version, in milliseconds. A larger
-/// difference comes from a wrong clock, and must not spread to the key's later versions.
-const CLOCK_SKEW_MAX_MS: u64 = 15 * 60 * 1000;
-
 /// Returns the selector for all records with an ID, whenever they were created.
 pub(crate) fn selector_of_id(id: VersionId) -> VersionSelector {
     match id {
@@ -46,13 +42,7 @@ pub(crate) fn place_version(
 ) -> Result<(), Error> {
     let current = history.and_then(History::current).map(|it| it.header);
     let Preconditions::Foreign(foreign) = preconditions else {
-        let limit = header
-            .modified
-            .as_millis()
-            .saturating_add(CLOCK_SKEW_MAX_MS);
-        if let Some(current) =
-            current.filter(|it| it.foreign.is_some() || it.modified.as_millis() < limit)
-        {
+        if let Some(current) = current {
             let next = Timestamp::from_millis(current.modified.as_millis().saturating_add(1));
             header.modified = header.modified.max(next);
         }
@@ -146,6 +136,10 @@ impl ErasureSet {
             // A lookup by `created_seq` needs this tombstone until it is collected, and would not
             // see the record that superseded it.
             Some(tombstone) if tombstone.header.has_native_id() => Err(Error::VersionConflict),
+            // A local write would get the same ID, and supersede the version without a check.
+            _ if self.leaseholder.may_issue_later(lease, foreign.id)? => {
+                Err(Error::VersionConflict)
+            }
             _ => Ok(()),
         }
     }

@@ -8,7 +8,7 @@ use drive::{CommitWatermark, Fence, RecordKey};
 use parking_lot::Mutex;
 use quorum::Sequencer;
 use tokio::time::Instant;
-use types::{DeploymentId, Epoch, SequenceNumber, Slot};
+use types::{DeploymentId, Epoch, SequenceNumber, Slot, VersionId};
 
 use crate::encoding::digest::md5_of;
 use crate::error::{Cause, Error};
@@ -108,6 +108,15 @@ impl Leaseholder {
     pub(crate) fn may_have_issued(&self, seq: SequenceNumber) -> bool {
         let counts_from = |base: u64| seq.sequence.wrapping_sub(base) < LEASE_SEQUENCES_MAX;
         counts_from(self.sequence_base) || counts_from(0)
+    }
+
+    /// Returns whether `lease`, or a later one of its slot, may yet give this ID to a version.
+    pub(crate) fn may_issue_later(&self, lease: Lease, version: VersionId) -> Result<bool, Error> {
+        let VersionId::Versioned(id) = version else {
+            return Ok(false);
+        };
+        let has_own_base = id.sequence.wrapping_sub(self.sequence_base) < LEASE_SEQUENCES_MAX;
+        Ok(has_own_base && id > self.last_seq(lease)?)
     }
 
     /// Applies a grant to this process, replacing any older lease on the slot.

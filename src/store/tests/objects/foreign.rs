@@ -212,8 +212,22 @@ async fn local_write_outranks_a_foreign_version_from_the_future() {
         ..version(1)
     };
     import(&store, "k", future, b"foreign").await.unwrap();
-    put(&store, "k", b"local").await;
-    assert!(find(&store, "k").await.unwrap().header.precise_modified() > future.modified);
+    let mut previous = future.modified;
+    for _ in 0..2 {
+        put(&store, "k", b"local").await;
+        let modified = find(&store, "k").await.unwrap().header.precise_modified();
+        assert!(modified > previous);
+        previous = modified;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn id_that_a_local_write_may_get_cannot_be_imported() {
+    let store = start(&Fixture::new(2, 2));
+    let last = put(&store, "k", b"local").await.seq;
+    let id = VersionId::Versioned(SequenceNumber::new(last.epoch, last.sequence + 2));
+    let result = import(&store, "k", ForeignVersion { id, ..version(1) }, b"x").await;
+    assert_eq!(result, Err(Error::VersionConflict));
 }
 
 #[tokio::test(start_paused = true)]
