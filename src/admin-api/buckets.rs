@@ -105,8 +105,11 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
         .map(|it| (OBJECT_LOCK, object_lock_configuration(it)));
     let rules = bucket.lifecycle.as_ref();
     let lifecycle = rules.map(|it| (LIFECYCLE, lifecycle_configuration(it)));
+    let rules = bucket.notification.as_ref();
+    let events = rules.map(|it| (NOTIFICATION, s3_types::notification_configuration(it)));
     let all = [
-        versioning, lock, cors, block, ownership, tags, policy, encryption, lifecycle, quota,
+        events, versioning, lock, cors, block, ownership, tags, policy, encryption, lifecycle,
+        quota,
     ];
     Ok(all.into_iter().flatten().collect())
 }
@@ -157,7 +160,10 @@ pub(crate) async fn import(
         .values_mut()
         .flat_map(|bucket| &mut bucket.settings)
         .filter(|(name, setting)| {
-            matches!(name.as_str(), "versioning" | "olock" | "lifecycle") && setting.is_set
+            matches!(
+                name.as_str(),
+                "versioning" | "olock" | "lifecycle" | "notification"
+            ) && setting.is_set
         })
         .collect();
     if !enforced.is_empty()
@@ -314,6 +320,21 @@ async fn prepare_object_lock(
     Ok(Command::SetBucketSetting { name, setting })
 }
 
+/// Parses notification rules, whose targets must have been configured before the import.
+fn notification_setting(
+    name: &str,
+    file: &[u8],
+    ctx: &AdminContext,
+) -> Result<BucketSetting, S3Error> {
+    let (rules, bucket) = (
+        s3_types::parse_notification(file)?,
+        ctx.state.buckets.get(name),
+    );
+    let current = bucket.map(Bucket::notification_rules).unwrap_or_default();
+    ctx.deployment.notifier().check_rules(&rules, current)?;
+    Ok(BucketSetting::notification(rules))
+}
+
 async fn import_setting(
     name: &str,
     id: BucketId,
@@ -327,6 +348,7 @@ async fn import_setting(
         ENCRYPTION => Action::PutEncryptionConfiguration,
         TAGS => Action::PutBucketTagging,
         LIFECYCLE => Action::PutLifecycleConfiguration,
+        NOTIFICATION => Action::PutBucketNotification,
         VERSIONING => Action::PutBucketVersioning,
         OBJECT_LOCK => Action::PutBucketObjectLockConfiguration,
         QUOTA => Action::SetBucketQuota,
@@ -366,6 +388,7 @@ async fn import_setting(
             Command::SetBucketTags { name: bucket, tags }
         }
         LIFECYCLE => set(BucketSetting::Lifecycle(Some(parse_lifecycle(file)?))),
+        NOTIFICATION => set(notification_setting(name, file, ctx)?),
         VERSIONING => set_versioning_command(bucket, parse_versioning(file)?),
         CORS => set(BucketSetting::Cors(Some(
             s3_types::parse_cors(file)?.into(),

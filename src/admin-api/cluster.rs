@@ -1,6 +1,7 @@
 //! Handlers that report on and operate the cluster: its nodes, pools, healing and node CA.
 
 pub(crate) mod damage;
+pub(crate) mod events;
 pub(crate) mod fault_map;
 pub(crate) mod heal;
 pub(crate) mod history;

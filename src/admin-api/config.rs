@@ -10,6 +10,7 @@ use admin_types::config::{ConfigHelp, ConfigHistoryEntry, KeyHelp};
 use auth::{Action, Identity, Resource};
 use cluster_state::{Command, CommandError, FormatLevel, Revision, SettingsChange};
 use http::{HeaderValue, Method};
+use notify::Kind;
 use s3_types::{ErrorCode, Query, S3Error};
 
 use crate::context::AdminContext;
@@ -151,8 +152,12 @@ pub(crate) fn sections(
     ctx: &AdminContext,
 ) -> BTreeSet<Section> {
     let default = Section::default_for(subsystem);
-    let endpoint_keys = subsystem.keys.iter();
-    let endpoint_keys = endpoint_keys.filter(|key| ENDPOINT_KEYS.contains(&key.name));
+    let kind = Kind::ALL
+        .into_iter()
+        .find(|it| it.subsystem() == subsystem.name);
+    let endpoint_keys = subsystem.keys.iter().filter(|key| {
+        ENDPOINT_KEYS.contains(&key.name) || kind.is_some_and(|it| it.endpoint_key() == key.name)
+    });
     let names = endpoint_keys.map(|key| default.env_name(key));
     let targets = names.flat_map(|name| ctx.deployment.env_targets(&name));
     let from_env = targets.filter_map(|target| {
@@ -268,8 +273,11 @@ async fn check_other_administrator(ctx: &AdminContext) -> Result<(), S3Error> {
 /// Rejects the settings that nodes of an earlier release would ignore.
 fn check_format_level(settings: &Settings, level: FormatLevel) -> Result<(), S3Error> {
     let variables = settings.to_env();
-    let mut recent = ["API_CORS_ALLOW_ORIGIN", "API_ROOT_ACCESS"].into_iter();
-    match level < FormatLevel::OBJECT_LOCK && recent.any(|name| variables.contains_key(name)) {
+    let is_too_new = |name: &String| match name.as_str() {
+        "API_CORS_ALLOW_ORIGIN" | "API_ROOT_ACCESS" => level < FormatLevel::OBJECT_LOCK,
+        name => name.starts_with("NOTIFY_") && level < FormatLevel::DATA_SERVICES,
+    };
+    match variables.keys().any(is_too_new) {
         true => Err(config_error(CommandError::FormatLevelTooLow.to_string())),
         false => Ok(()),
     }

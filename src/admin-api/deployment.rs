@@ -6,6 +6,7 @@ pub(crate) mod availability;
 mod codec;
 pub(crate) mod damage;
 pub(crate) mod diagnostics;
+pub(crate) mod events;
 pub(crate) mod heal;
 pub(crate) mod host_metrics;
 pub(crate) mod lifecycle_preview;
@@ -22,6 +23,7 @@ use types::{BucketId, BucketUsage, Geometry, Timestamp};
 
 use self::damage::DamageControl;
 use self::diagnostics::Diagnostics;
+use self::events::EventControl;
 use self::heal::{HealJobError, HealReport, HealRequest};
 use self::lifecycle_preview::LifecyclePreview;
 use self::monitoring::Monitoring;
@@ -33,7 +35,7 @@ pub type AdminFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Cluster-wide status and control, available through any node.
 pub trait Deployment:
-    DamageControl + Diagnostics + LifecyclePreview + Monitoring + RolloutControl
+    DamageControl + Diagnostics + EventControl + LifecyclePreview + Monitoring + RolloutControl
 {
     /// Returns the pools in order.
     fn pools(&self) -> Vec<Pool>;
@@ -86,8 +88,8 @@ pub trait Deployment:
     ///
     /// # Errors
     ///
-    /// Fails if an OIDC provider or LDAP server does not respond, or if a webhook points to a node
-    /// of this deployment.
+    /// Fails if an OIDC provider, LDAP server or notification target does not respond, if a webhook
+    /// points to a node of this deployment, or if a bucket has a rule for a removed target.
     fn probe_providers(&self, old: &Settings, new: &Settings) -> AdminFuture<Result<(), String>>;
 
     /// Returns the full name and value of the environment variable that overrides a setting on this

@@ -79,6 +79,7 @@ impl DiagnosticOp {
         match self {
             Self::Subscribe(StreamRequest::Trace { .. }) => &[Action::ServerTrace],
             Self::Subscribe(StreamRequest::Logs { .. }) => &[Action::ConsoleLog],
+            Self::Subscribe(StreamRequest::Listen(_)) => &[Action::ListenNotification],
             Self::Metrics(_) => &[Action::ServerInfo],
             Self::HealthInfo(_) | Self::SpeedTest(_) => &[Action::OBDInfo],
             Self::Profile(_) => &[Action::Profiling],

@@ -46,6 +46,7 @@ pub use deployment::diagnostics::{
     Diagnostics, DriveTestParams, ObjectTestParams, Profile, ProfileRequest, RecordsByDrive,
     SpeedTestRequest, StreamRequest, TraceKind,
 };
+pub use deployment::events::EventControl;
 pub use deployment::heal::{
     HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey,
 };

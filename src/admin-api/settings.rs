@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
 use http_client::is_link_local_endpoint;
+use notify::Kind;
 use s3_types::{ErrorCode, S3Error};
 
 pub(crate) use schema::{COMMENT, ENDPOINT_KEYS, REDACTED};
@@ -309,7 +310,17 @@ fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, S3Error> {
         !name.is_empty() && name.bytes().all(legal)
     };
     for word in words.filter(|word| !word.is_empty()) {
-        let pair = word.split_once('=').filter(|(name, _)| is_name(name));
+        // PostgreSQL's connection string consists of pairs itself, and `mc` sends it unquoted.
+        let is_nested = |name: &str| {
+            let is_key = |subsystem: &Subsystem| subsystem.keys.iter().any(|key| key.name == name);
+            let mut subsystems = SUBSYSTEMS.iter();
+            pairs
+                .last()
+                .is_some_and(|(key, _)| key == Kind::Postgres.endpoint_key())
+                && !subsystems.any(|it| it.name == Kind::Postgres.subsystem() && is_key(it))
+        };
+        let pair = word.split_once('=');
+        let pair = pair.filter(|(name, _)| is_name(name) && !is_nested(name));
         match (pair, pairs.last_mut()) {
             (Some((name, value)), _) => pairs.push((name.to_owned(), value.replace('"', ""))),
             (None, Some((_, value))) => {
@@ -367,6 +378,16 @@ mod tests {
     }
 
     #[test]
+    fn unquoted_connection_string_keeps_its_pairs() {
+        let text = "notify_postgres connection_string=host=h port=5 password=hush table=t";
+        let settings = Settings::parse(text).unwrap();
+        let value = &settings.to_env()["NOTIFY_POSTGRES_CONNECTION_STRING"];
+        assert_eq!(value, "host=h port=5 password=hush");
+        assert!(Settings::from_stored(&settings.to_string()) == settings);
+        assert!(!settings.to_redacted_string().contains("hush"));
+    }
+
+    #[test]
     fn secrets_are_redacted_and_restored() {
         let text = "identity_ldap lookup_bind_password=hush server_addr=a\n\
                     identity_plugin url=http://me:hush@b/\nidentity_openid config_url=http://c/d@e";
@@ -409,10 +430,7 @@ mod tests {
     #[test]
     fn errors_name_the_invalid_part() {
         for (text, message) in [
-            (
-                "notify_webhook endpoint=x",
-                "unknown sub-system notify_webhook",
-            ),
+            ("notify_mysql table=x", "unknown sub-system notify_mysql"),
             (
                 "scanner cycle=1m",
                 "unknown key cycle of sub-system scanner, which has speed",

@@ -14,6 +14,9 @@ pub struct ServerInfo {
     /// The deployment's ID.
     #[serde(rename = "deploymentID")]
     pub deployment_id: String,
+    /// The ARNs of the responding node's enabled notification targets.
+    #[serde(rename = "sqsARN", skip_serializing_if = "Vec::is_empty")]
+    pub sqs_arn: Vec<String>,
     /// The number of buckets.
     pub buckets: Count,
     /// The number of objects. This and the other totals are absent until usage is counted.
@@ -75,7 +78,13 @@ pub struct Services {
     pub audit: Vec<BTreeMap<String, ServiceStatus>>,
     /// The log webhooks, in the same form.
     pub logger: Vec<BTreeMap<String, ServiceStatus>>,
+    /// The notification targets. Each entry maps one type to its targets.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notifications: Vec<BTreeMap<String, StatusById>>,
 }
+
+/// Services of one type. Each entry maps one ID to its status.
+pub type StatusById = Vec<BTreeMap<String, ServiceStatus>>;
 
 /// The status of an LDAP server or webhook.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -30,6 +30,7 @@ pub mod config;
 pub mod damage;
 pub mod diagnostics;
 pub mod error;
+pub mod events;
 pub mod fault_map;
 pub mod heal;
 pub mod history;

@@ -223,10 +223,16 @@ actions! {
         ListBucketVersions
         /// List an upload's parts.
         ListMultipartUploadParts
+        /// Stream the events of a bucket.
+        ListenBucketNotification
+        /// Stream the events of all buckets.
+        ListenNotification
         /// Set a bucket's ACL.
         PutBucketAcl
         /// Set or delete a bucket's CORS rules.
         PutBucketCORS
+        /// Set or delete a bucket's notification rules.
+        PutBucketNotification
         /// Enable Object Lock on a bucket, or change its default retention.
         PutBucketObjectLockConfiguration
         /// Set or delete a bucket's ownership controls.

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use drive::FormatLevel;
 use lifecycle::Rules;
-use s3_types::{CorsRule, ObjectOwnership, PublicAccessBlock, VersioningExclusions};
+use s3_types::{
+    CorsRule, NotificationRule, ObjectOwnership, PublicAccessBlock, VersioningExclusions,
+};
 use serde::{Deserialize, Serialize};
 use types::{BucketId, Epoch, ObjectLockConfig};
 
@@ -50,9 +53,29 @@ pub enum BucketSetting {
     Ownership(Option<ObjectOwnership>),
     /// Enables versioning, except for these keys. [`Command::SetVersioning`] removes them.
     VersioningExclusions(Shared<VersioningExclusions>),
+    /// The notification rules.
+    Notification(Option<Shared<Vec<NotificationRule>>>),
 }
 
 impl BucketSetting {
+    /// Returns the setting for these notification rules. An empty list removes it.
+    pub fn notification(rules: Vec<NotificationRule>) -> Self {
+        Self::Notification((!rules.is_empty()).then(|| rules.into()))
+    }
+
+    /// Returns the format level that introduced the setting.
+    pub(crate) fn required_level(&self) -> FormatLevel {
+        match self {
+            Self::ObjectLock(_)
+            | Self::Lifecycle(_)
+            | Self::Cors(_)
+            | Self::PublicAccessBlock(_)
+            | Self::Ownership(_)
+            | Self::VersioningExclusions(_) => FormatLevel::OBJECT_LOCK,
+            Self::Notification(_) => FormatLevel::DATA_SERVICES,
+        }
+    }
+
     /// Returns whether the change removes a setting, which size limits never prevent.
     pub(crate) fn is_removal(&self) -> bool {
         match self {
@@ -62,6 +85,7 @@ impl BucketSetting {
             Self::PublicAccessBlock(block) => block.is_none(),
             Self::Ownership(ownership) => ownership.is_none(),
             Self::VersioningExclusions(_) => false,
+            Self::Notification(rules) => rules.is_none(),
         }
     }
 
@@ -70,6 +94,7 @@ impl BucketSetting {
             Self::ObjectLock(config) => bucket.object_lock = Some(*config),
             Self::Lifecycle(rules) => bucket.lifecycle.clone_from(rules),
             Self::Cors(rules) => bucket.cors.clone_from(rules),
+            Self::Notification(rules) => bucket.notification.clone_from(rules),
             Self::PublicAccessBlock(block) => bucket.public_access_block = *block,
             Self::Ownership(ownership) => bucket.ownership = *ownership,
             Self::VersioningExclusions(exclusions) => {
@@ -122,6 +147,9 @@ pub struct Bucket {
     /// The lifecycle rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifecycle: Option<Rules>,
+    /// The notification rules; never an empty list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notification: Option<Shared<Vec<NotificationRule>>>,
     /// Whether the bucket is closed to new writes while a deletion checks that it is empty.
     pub deleting: bool,
     /// The epoch at which `deleting` was last set.
@@ -137,6 +165,11 @@ impl Bucket {
     /// Returns the bucket's ID. A bucket that is deleted and created again gets a new one.
     pub fn id(&self) -> BucketId {
         BucketId::from_u64(self.id)
+    }
+
+    /// Returns the notification rules, if any.
+    pub fn notification_rules(&self) -> &[NotificationRule] {
+        self.notification.as_ref().map_or(&[], |rules| rules)
     }
 
     /// Enables object lock and the versioning that it requires.
@@ -194,6 +227,11 @@ impl IndexedRecord for Bucket {
         keys.extend(self.deleting.then_some(IndexKey::Deleting));
         keys.extend(self.quota.map(|_| IndexKey::HasQuota));
         keys.extend(self.lifecycle.as_ref().map(|_| IndexKey::HasLifecycle));
+        keys.extend(
+            self.notification
+                .as_ref()
+                .map(|_| IndexKey::HasNotification),
+        );
         keys
     }
 
@@ -255,6 +293,7 @@ impl State {
             bucket_key: None,
             quota: None,
             lifecycle: None,
+            notification: None,
             deleting: false,
             closed_epoch: 0,
             charged_to: None,
@@ -399,7 +438,7 @@ mod tests {
             Command::SetVersioning { name, versioning }
         });
         assert_eq!(state.apply(6, &lock), Err(CommandError::FormatLevelTooLow));
-        state.raise_level(drive::FormatLevel::OBJECT_LOCK);
+        state.raise_level(FormatLevel::OBJECT_LOCK);
         let rejected = Err(CommandError::ObjectLockNeedsVersioning);
         assert_eq!(state.apply(7, &lock), rejected);
         assert_eq!(state.buckets["abc"].object_lock, None);

@@ -70,9 +70,8 @@ impl Command {
             | Self::RotateRoot(command) => command.required_level(),
             Self::Identity { change, .. } => change.required_level(),
             Self::SetRollouts(_) => FormatLevel::ROLLOUTS,
-            Self::SetBucketSetting { .. } | Self::CreateBucketWithLock { .. } => {
-                FormatLevel::OBJECT_LOCK
-            }
+            Self::SetBucketSetting { setting, .. } => setting.required_level(),
+            Self::CreateBucketWithLock { .. } => FormatLevel::OBJECT_LOCK,
             Self::Pools(
                 PoolChange::Expand { .. }
                 | PoolChange::Drain { .. }

@@ -165,6 +165,21 @@ fn commands_of_level_3_apply_without_losing_a_field() {
     assert_preserves(&state.buckets["site"], site);
 }
 
+#[test]
+fn commands_of_level_4_apply_without_losing_a_field() {
+    let mut state = parse::<StateImage>(IMAGE).state;
+    for (index, line) in (3000..).zip(include_str!("golden/format-5/commands.jsonl").lines()) {
+        let command: crate::Command = parse(line);
+        if line.contains("SetBucketSetting") {
+            assert_eq!(command.required_level(), drive::FormatLevel::DATA_SERVICES);
+        }
+        assert_eq!(state.apply(index, &command), Ok(()));
+        assert_preserves(&command, line);
+    }
+    let rules = r#"{"notification":[{"filter":{"prefix":"p/","suffix":".jpg"}},{"id":""}]}"#;
+    assert_preserves(&state.buckets["events"], rules);
+}
+
 /// Real chunks are too large for a golden file, so this spells out their keys and manifest.
 #[tokio::test]
 async fn chunked_snapshot_opens() {

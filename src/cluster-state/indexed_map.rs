@@ -28,6 +28,8 @@ pub enum IndexKey {
     HasQuota,
     /// A bucket with lifecycle rules.
     HasLifecycle,
+    /// A bucket with notification rules.
+    HasNotification,
     /// The user who owns an access key; `None` is root.
     Owner(Option<String>),
     /// A group of a user.

@@ -1,6 +1,7 @@
 //! Bucket operations. Buckets and their configuration are part of the cluster state.
 
 pub(crate) mod lifecycle;
+pub(crate) mod notification;
 pub(crate) mod object_lock;
 pub(crate) mod policy;
 pub(crate) mod settings;
@@ -10,9 +11,10 @@ use cluster_state::{BucketSetting, Command, Versioning};
 use http::StatusCode;
 use http::header::{CONTENT_LENGTH, LOCATION};
 use maintenance::{DeleteBucketError, delete_bucket, sync_leaseholders};
+use notify::Occurrence;
 use s3_types::{
-    BucketEncryption, BucketTarget, CreateBucket, ErrorCode, GetAbsentConfiguration, ListBuckets,
-    ListedBucket, NewBucket, S3Error, TagSet, TagTarget,
+    BucketEncryption, BucketTarget, CreateBucket, ErrorCode, EventName, GetAbsentConfiguration,
+    ListBuckets, ListedBucket, NewBucket, S3Error, TagSet, TagTarget,
 };
 use types::{BucketId, BucketName, Epoch, Timestamp};
 
@@ -96,6 +98,10 @@ pub(crate) async fn create(
         false => Command::CreateBucket { name, created_ms },
     };
     let id = BucketId::from_u64(propose(handler, &req, command).await?.as_u64());
+    let created = Occurrence::of_bucket(EventName::BucketCreated, (op.bucket.as_str(), id));
+    handler
+        .notifier
+        .publish(&[], &created, || req.event_context());
     if !tags.is_empty() {
         let command = tags_command(&op, &tags).for_bucket(op.bucket.as_str(), id);
         propose(handler, &req, command).await?;
@@ -143,7 +149,14 @@ pub(crate) async fn delete(
     )
     .await
     {
-        Ok(()) => Ok(S3Response::empty(StatusCode::NO_CONTENT)),
+        Ok(()) => {
+            let (name, rules) = (op.bucket.as_str(), bucket.notification_rules());
+            let removed = Occurrence::of_bucket(EventName::BucketRemoved, (name, bucket.id()));
+            handler
+                .notifier
+                .publish(rules, &removed, || req.event_context());
+            Ok(S3Response::empty(StatusCode::NO_CONTENT))
+        }
         Err(DeleteBucketError::NotEmpty) => Err(not_empty(bucket.versioning)),
         Err(DeleteBucketError::Store(error)) => Err(map_store_error(&error)),
         Err(DeleteBucketError::ClusterState(error)) => Err(map_propose_error(&error)),

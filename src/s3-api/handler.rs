@@ -4,13 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::Endpoint;
+use bytes::Bytes;
 use cluster_state::ClusterState;
 use crypto::EtagCipher;
 use iam::Iam;
 use kms::Keyring;
+use notify::{ListenRequest, Notifier};
 use s3_types::{Domains, ErrorCode, Owner, S3Error};
 use store::{Store, Upload};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use types::{BucketId, BucketName, ObjectKey, SequenceNumber};
 
 use crate::error::map_store_error;
@@ -25,6 +27,13 @@ pub(crate) const LARGE_ARCHIVE_BUDGET: usize = 256 << 20;
 
 /// The same for small archives. A slow upload of a large one does not delay them.
 const SMALL_ARCHIVE_BUDGET: usize = 128 << 20;
+
+/// Maximum number of open event streams on one node.
+const LISTENERS_MAX: usize = 256;
+
+/// Streams the selected events of all nodes as JSON lines, until the receiver is dropped or this
+/// node stops.
+pub type EventSubscriber = Box<dyn Fn(ListenRequest) -> mpsc::Receiver<Bytes> + Send + Sync>;
 
 /// The dependencies and settings of an [`S3Handler`].
 pub struct S3HandlerConfig {
@@ -46,6 +55,10 @@ pub struct S3HandlerConfig {
     pub body_idle_timeout: Duration,
     /// Bucket quota accounting.
     pub quotas: Arc<Quotas>,
+    /// Receives the events of reads and buckets, and knows the notification targets.
+    pub notifier: Arc<Notifier>,
+    /// Subscribes to the events of all nodes.
+    pub subscribe: EventSubscriber,
 }
 
 /// Serves the S3 API.
@@ -67,6 +80,10 @@ pub struct S3Handler {
     /// The same for small ones.
     pub(crate) small_archive_budget: Arc<Semaphore>,
     pub(crate) quotas: Arc<Quotas>,
+    pub(crate) notifier: Arc<Notifier>,
+    pub(crate) subscribe: EventSubscriber,
+    /// One permit per open event stream.
+    pub(crate) listener_slots: Arc<Semaphore>,
     pub(crate) owner: Owner,
 }
 
@@ -74,7 +91,7 @@ impl S3Handler {
     /// Creates a handler.
     pub fn new(config: S3HandlerConfig) -> Self {
         let owner = Owner {
-            id: "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4".to_owned(),
+            id: Owner::ID.to_owned(),
             display_name: "sarsen".to_owned(),
         };
         Self {
@@ -89,6 +106,9 @@ impl S3Handler {
             body_idle_timeout: config.body_idle_timeout,
             iam: config.iam,
             quotas: config.quotas,
+            notifier: config.notifier,
+            subscribe: config.subscribe,
+            listener_slots: Arc::new(Semaphore::new(LISTENERS_MAX)),
             form_buffer_budget: Semaphore::new(FORM_BUFFER_BUDGET),
             large_archive_budget: Arc::new(Semaphore::new(LARGE_ARCHIVE_BUDGET)),
             small_archive_budget: Arc::new(Semaphore::new(SMALL_ARCHIVE_BUDGET)),

@@ -34,6 +34,7 @@ mod bucket_stats;
 mod clock;
 mod copy;
 mod error;
+mod events;
 mod expiration;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
@@ -52,7 +53,7 @@ mod upload_id;
 pub use bucket_stats::{
     BucketCounters, BucketRequest, BucketStats, OperationCounters, TTFB_SECONDS,
 };
-pub use handler::{S3Handler, S3HandlerConfig};
+pub use handler::{EventSubscriber, S3Handler, S3HandlerConfig};
 pub use quota::{Quotas, ScannedUsage, UsageSource};
 pub use request::slow_client::SlowClientDetector;
 pub use response::ResponseBody;

@@ -17,8 +17,8 @@ use http::header::{
 use iam::RequestObjects;
 use s3_types::{
     BucketTarget, ChecksumAlgorithm, ChecksumType, DeleteObject, DeleteOutcome, Deleted, ErrorCode,
-    EtagMatch, NewObject, ObjectChecksum, ObjectToDelete, PutObject, ReadObject, ResponseOverrides,
-    S3Error, WriteConditions,
+    EtagMatch, EventName, NewObject, ObjectChecksum, ObjectToDelete, PutObject, ReadObject,
+    ResponseOverrides, S3Error, WriteConditions,
 };
 use store::{
     DeleteParams, EtagPattern, Extent, ObjectMetadata, Preconditions, PutParams, StoredVersion,
@@ -29,6 +29,7 @@ use types::{
 };
 
 use crate::error::{map_store_error, map_write_error};
+use crate::events::publish_read;
 use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::S3Handler;
 use crate::metadata::from_stored_checksum;
@@ -357,6 +358,17 @@ async fn plan_read(
     let expiration = bucket
         .filter(|_| op.version.is_none())
         .and_then(|bucket| expiration_of(handler, (bucket, &op.key), size, tags, modified));
+    let name = match method {
+        "HEAD" => EventName::Head,
+        _ => EventName::Get,
+    };
+    publish_read(
+        handler,
+        req,
+        (name, &op.bucket, &op.key),
+        &found,
+        Some(range),
+    );
     Ok(ReadPlan {
         expiration,
         checksums,

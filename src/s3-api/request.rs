@@ -57,7 +57,7 @@ pub(crate) struct S3Request {
     /// The request's authorization. `None` for `DeleteObjects`, whose entries are authorized
     /// individually.
     pub(crate) grant: Option<Grant>,
-    /// The operation of a PUT, POST or forced delete, kept to authorize it again later.
+    /// The operation of a PUT, POST, forced delete or event stream, to authorize it again later.
     pub(crate) write_op: Option<Box<Op>>,
     /// The caller and condition values.
     pub(crate) ctx: Arc<RequestContext>,
@@ -84,7 +84,7 @@ pub(crate) struct S3Request {
     pub(crate) bypass_governance: bool,
     /// Receives details for the audit log and traces, if they are enabled.
     pub(crate) info_cell: Option<RequestInfoCell>,
-    /// Describes the request to the durable queue. `None` for a GET or HEAD.
+    /// Describes the request to the durable queue. `None` for a read that causes no event.
     event_context: Option<Box<EventContext>>,
 }
 
@@ -297,18 +297,16 @@ impl S3Handler {
         let grant = authorization::authorize_op(self, &ctx, &state, write, action).await?;
         let signature = authenticated.verified.as_ref();
         restrictions::check(&state, &request, signature, &self.owner)?;
-        if !client.secure && !request.keys.is_empty() {
-            return Err(S3Error::invalid_request(
-                "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection.",
-            ));
-        }
+        check_keys_are_protected(&request, client)?;
         let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
-        let is_write = matches!(head.method, Method::PUT | Method::POST)
-            || request.extension == Some(Extension::ForceDelete);
+        let is_checked_again = matches!(head.method, Method::PUT | Method::POST)
+            || request.extension == Some(Extension::ForceDelete)
+            || op.is_listen();
         let mut req = S3Request {
             grant,
-            write_op: is_write.then(|| Box::new(op.clone())),
-            event_context: event_context(head, &ctx, (client, now), info),
+            event_context: (self.may_cause_event(head, op, &state))
+                .then(|| event_context(head, (&ctx, &state), (client, now), info)),
+            write_op: is_checked_again.then(|| Box::new(op.clone())),
             ctx,
             now,
             state,
@@ -329,6 +327,14 @@ impl S3Handler {
         }
         tracing::trace!(grant = ?req.grant, "request authorized");
         Ok((request.op, req))
+    }
+
+    /// Returns `false` for a read that no rule or listener can select.
+    fn may_cause_event(&self, head: &Parts, op: &Op, state: &State) -> bool {
+        let bucket = || state.buckets.get(op.bucket()?.as_str());
+        !matches!(head.method, Method::GET | Method::HEAD)
+            || self.notifier.listeners().count() > 0
+            || bucket().is_some_and(|bucket| bucket.notification.is_some())
     }
 
     /// Waits for a read barrier if the request's bucket is unknown: it may just have been created
@@ -353,16 +359,26 @@ impl S3Handler {
     }
 }
 
-/// Describes a request that may change objects, for the entries of the durable queue.
+/// Rejects customer-provided encryption keys on a plain connection.
+fn check_keys_are_protected(
+    request: &s3_types::Request,
+    client: ClientConnection,
+) -> Result<(), S3Error> {
+    if !client.secure && !request.keys.is_empty() {
+        return Err(S3Error::invalid_request(
+            "Requests specifying Server Side Encryption with Customer provided keys must be made over a secure connection.",
+        ));
+    }
+    Ok(())
+}
+
+/// Describes a request for its events and queue entries.
 fn event_context(
     head: &Parts,
-    ctx: &RequestContext,
+    (ctx, state): (&RequestContext, &State),
     (client, now): (ClientConnection, Timestamp),
     info: &RequestInfo,
-) -> Option<Box<EventContext>> {
-    if matches!(head.method, Method::GET | Method::HEAD) {
-        return None;
-    }
+) -> Box<EventContext> {
     let header = |name: HeaderName| {
         let value = head.headers.get(name).and_then(|it| it.to_str().ok());
         // The value is ASCII, so it can be cut anywhere.
@@ -372,11 +388,14 @@ fn event_context(
             .unwrap_or(value)
             .to_owned()
     };
-    let principal = ctx.identity().access_key();
-    Some(Box::new(EventContext {
+    let principal = match ctx.identity() {
+        Identity::Root(_) => state.root.as_ref().map(|root| root.access_key.as_str()),
+        identity => identity.user(),
+    };
+    Box::new(EventContext {
         origin: store::ChangeOrigin::Client,
         operation: info.operation.unwrap_or_default().to_owned(),
-        principal: principal.map_or_else(String::new, |it| it.as_str().to_owned()),
+        principal: principal.unwrap_or_default().to_owned(),
         source_ip: client.address.to_canonical().to_string(),
         host: header(HOST),
         request_id: info
@@ -384,7 +403,7 @@ fn event_context(
             .map_or_else(String::new, |it| it.to_string()),
         user_agent: header(USER_AGENT),
         time: Some(now),
-    }))
+    })
 }
 
 /// Returns the request's URL as the client sent it, without the query.

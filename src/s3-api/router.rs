@@ -29,7 +29,7 @@ use crate::request::body::BodyState;
 use crate::request::early_document::EarlyDocument;
 use crate::request::{S3Request, authorization, request_url};
 use crate::response::{ResponseBody, S3Response};
-use crate::{bucket, copy, list, multipart};
+use crate::{bucket, copy, events, list, multipart};
 
 const HOST_ID: HeaderName = HeaderName::from_static("x-amz-id-2");
 
@@ -148,9 +148,12 @@ impl S3Handler {
         }
         // Some bodies are read before authorization. Any caller could hold a request slot by
         // withholding them, so an anonymous request acquires one later, in `authorize_request`.
-        let is_deferred = authenticated.identity == Identity::Anonymous
-            && EarlyDocument::parser(&request.op).is_some();
-        if !is_deferred && body_state.admission.acquire_request_slot().await? {
+        // A user's event stream would hold it indefinitely, and has a limit of its own.
+        let skips_slot = match authenticated.identity {
+            Identity::Anonymous => EarlyDocument::parser(&request.op).is_some(),
+            _ => request.op.is_listen(),
+        };
+        if !skips_slot && body_state.admission.acquire_request_slot().await? {
             (now, is_stale) = (self::now(), stale::is_stale(&self.cluster_state));
             authenticated = authenticate(now).await?;
         }
@@ -204,6 +207,13 @@ impl S3Handler {
             Op::GetBucketLifecycleConfiguration(op) => bucket::lifecycle::get(&op, &req),
             Op::PutBucketLifecycleConfiguration(op) => bucket::lifecycle::put(self, op, req).await,
             Op::DeleteBucketLifecycle(op) => bucket::lifecycle::delete(self, &op, &req).await,
+            Op::GetBucketNotificationConfiguration(op) => bucket::notification::get(&op, &req),
+            Op::PutBucketNotificationConfiguration(op) => {
+                bucket::notification::put(self, op, req).await
+            }
+            Op::ListenBucketNotification(_) | Op::ListenNotification(_) => {
+                events::listen(self, &op, req)
+            }
             Op::GetBucketCors(op) => settings::get_cors(&op, &req),
             Op::PutBucketCors(op) => settings::put_cors(self, op, req).await,
             Op::DeleteBucketCors(op) => {

@@ -132,6 +132,7 @@ codes! {
     SlowDown SERVICE_UNAVAILABLE "Please reduce your request rate."
     TooManyBuckets BAD_REQUEST "You have attempted to create more buckets than allowed."
     UnexpectedContent BAD_REQUEST "This request contains unsupported content."
+    UnsupportedNotification BAD_REQUEST "Only QueueConfiguration is supported. Topic, Cloud Function and EventBridge notifications are not."
     XAmzContentSHA256Mismatch BAD_REQUEST "The provided 'x-amz-content-sha256' header does not match what was computed."
     VersionConflict CONFLICT "Another version of this key has, or recently had, the same version ID."
     XMinioAdminBucketQuotaExceeded BAD_REQUEST "Bucket quota exceeded"

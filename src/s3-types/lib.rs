@@ -32,6 +32,7 @@ mod encryption;
 mod error;
 mod form;
 mod header_value;
+mod notification;
 mod object_lock;
 mod op;
 mod parse;
@@ -68,6 +69,10 @@ pub use encryption::{
 };
 pub use error::{ErrorCode, S3Error};
 pub use form::{Form, FormFile};
+pub use notification::{
+    EventFilter, EventName, Listen, ListenToBucket, NotificationRule, notification_configuration,
+    parse_notification, write_event_filter,
+};
 pub use object_lock::{
     legal_hold, legal_hold_headers, legal_hold_name, object_lock_configuration, parse_legal_hold,
     parse_object_lock, parse_retention, retention, retention_headers,

@@ -6,6 +6,7 @@ use crate::attributes::{ChecksumSpec, NewObject};
 use crate::checksum::{Checksum, ChecksumType};
 use crate::condition::{ReadConditions, WriteConditions};
 use crate::copy::{CopyRange, CopySource, Directive};
+use crate::notification::{Listen, ListenToBucket};
 use crate::range::IfRange;
 use crate::unset_config::UnsetConfiguration;
 
@@ -55,6 +56,8 @@ macro_rules! ops {
 ops! {
     /// `GET /`.
     service ListBuckets(ListBuckets),
+    /// `GET /?events`: streams the events of all buckets.
+    service ListenNotification(Listen),
     /// `PUT /bucket`; the body is read by `parse_create_bucket`.
     bucket CreateBucket(CreateBucket),
     /// `HEAD /bucket`.
@@ -97,6 +100,12 @@ ops! {
     bucket PutBucketLifecycleConfiguration(BucketTarget),
     /// `DELETE /bucket?lifecycle`.
     bucket DeleteBucketLifecycle(BucketTarget),
+    /// `GET /bucket?notification`.
+    bucket GetBucketNotificationConfiguration(BucketTarget),
+    /// `PUT /bucket?notification`; the body is read by `parse_notification`.
+    bucket PutBucketNotificationConfiguration(BucketTarget),
+    /// `GET /bucket?events`: streams the bucket's events.
+    bucket ListenBucketNotification(ListenToBucket),
     /// `GET /bucket?cors`.
     bucket GetBucketCors(BucketTarget),
     /// `PUT /bucket?cors`; the body is read by `parse_cors`.
@@ -181,6 +190,14 @@ ops! {
 }
 
 impl Op {
+    /// Returns whether the response is a stream of events that lasts until the client disconnects.
+    pub fn is_listen(&self) -> bool {
+        matches!(
+            self,
+            Self::ListenNotification(_) | Self::ListenBucketNotification(_)
+        )
+    }
+
     /// Returns the target version, if the request specifies one.
     pub fn version(&self) -> Option<VersionId> {
         match self {

@@ -16,6 +16,7 @@ use crate::checksum::{ChecksumAlgorithm, Checksummer};
 use crate::encryption::Encryption;
 use crate::error::{ErrorCode, S3Error};
 use crate::header_value::non_empty_header;
+use crate::notification::Listen;
 use crate::object_lock::{BYPASS_GOVERNANCE, flag_header};
 use crate::op::{ListBuckets, NotImplemented, Op};
 use crate::parse::bucket::bucket_op;
@@ -295,7 +296,9 @@ fn service_op(head: &RequestHead<'_>) -> Result<Op, S3Error> {
         }))
     };
     match *head.method {
-        Method::GET if head.query.has("events") => not_implemented("ListenNotification"),
+        Method::GET if head.query.has("events") => {
+            Listen::parse(head.query).map(Op::ListenNotification)
+        }
         Method::GET => list_buckets(head.query).map(Op::ListBuckets),
         Method::POST => not_implemented("AssumeRole"),
         Method::OPTIONS => not_implemented("Preflight"),

@@ -13,8 +13,6 @@ pub enum UnsetConfiguration {
     Accelerate,
     /// `?logging`.
     Logging,
-    /// `?notification`.
-    Notification,
     /// `?replication`.
     Replication,
     /// `?requestPayment`.
@@ -33,7 +31,6 @@ impl UnsetConfiguration {
         match self {
             Self::Accelerate => Ok(Document::new("AccelerateConfiguration").finish()),
             Self::Logging => Ok(Document::new("BucketLoggingStatus").finish()),
-            Self::Notification => Ok(Document::new("NotificationConfiguration").finish()),
             Self::RequestPayment => {
                 let mut document = Document::new("RequestPaymentConfiguration");
                 document.text("Payer", "BucketOwner");

@@ -50,6 +50,9 @@ pub struct Owner {
 }
 
 impl Owner {
+    /// The canonical user ID of every deployment. It is also the value of `x-amz-id-2`.
+    pub const ID: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";
+
     fn write(&self, document: &mut Document, element: &str) {
         document.element(element, |d| self.write_fields(d));
     }

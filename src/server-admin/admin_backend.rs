@@ -3,6 +3,7 @@
 
 mod damage;
 mod diagnostics;
+mod events;
 mod lifecycle_preview;
 mod monitoring;
 mod providers;
@@ -399,10 +400,11 @@ impl Deployment for ClusterAdmin {
             .config
             .with_settings(new)
             .map_err(|error| error.to_string());
-        let nodes = self.known_endpoints();
+        let (nodes, state) = (self.known_endpoints(), self.node.cluster_state.view());
         Box::pin(async move {
             let new = new?;
             providers::reject_self_references(&old, &new, &nodes).await?;
+            events::check_changed_targets(&old, &new, &state).await?;
             providers::probe(old.identity, new.identity).await
         })
     }

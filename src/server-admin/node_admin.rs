@@ -73,6 +73,9 @@ async fn execute(
             let lines = node.sources.poll_feed(feed_id, &filter).await.into();
             Response::PollEvents(pb::PollEventsResponse { lines })
         }
+        Request::ListEventTargets(_) => {
+            Response::ListEventTargets(to_document(&node.event_targets().await)?)
+        }
         Request::GetHostMetrics(_) => {
             Response::GetHostMetrics(to_document(&node.host_metrics().await)?)
         }

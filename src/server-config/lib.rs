@@ -32,6 +32,7 @@ mod ldap;
 mod local_node;
 mod names;
 mod nodes;
+mod notify_targets;
 mod oidc;
 mod origins;
 mod plugin;
@@ -123,6 +124,8 @@ pub struct Config {
     pub identity: IdentityConfig,
     /// The targets of audit records and logs.
     pub webhooks: Webhooks,
+    /// The targets of bucket notifications, including disabled and invalid ones.
+    pub notify_targets: Vec<notify::TargetSettings>,
     /// The directory for data that must be kept off the drives.
     pub state_dir: Option<PathBuf>,
     /// The cluster secret, if it is configured rather than generated.
@@ -250,6 +253,7 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
         state_limits: state_limits(settings)?,
         identity: identity::read(settings, certs_dir, &mut warnings)?,
         webhooks: webhooks::read(settings, certs_dir)?,
+        notify_targets: notify_targets::read(&settings.variables(), &BTreeMap::new()),
         state_dir: settings
             .value("STATE_DIR")
             .map(|setting| setting.value.into()),

@@ -2,7 +2,7 @@
 
 use Support::{Ignored, Rejected, Supported, Warned};
 
-use crate::key_servers;
+use crate::{key_servers, notify_targets};
 
 /// How the server handles a variable that is set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -204,7 +204,7 @@ pub(crate) fn classify(name: &str, value: &str) -> Support {
     if is_comment || is_service_link(name, value) {
         return Ignored;
     }
-    if key_servers::is_known_variable(name) {
+    if key_servers::is_known_variable(name) || notify_targets::is_known_variable(name) {
         return Supported;
     }
     let listed = NAMES.iter().find(|(known, _)| *known == name);

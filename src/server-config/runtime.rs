@@ -13,7 +13,7 @@ use types::parse_duration;
 use crate::error::Error;
 use crate::settings::{Setting, Settings};
 use crate::values::parse_bool;
-use crate::{Config, CorsOrigins, Limits, drives, identity, trust, webhooks};
+use crate::{Config, CorsOrigins, Limits, drives, identity, notify_targets, trust, webhooks};
 
 /// The environment at startup, kept to be merged with runtime settings. It contains secrets.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -55,6 +55,7 @@ impl Config {
             .into_iter();
         let stored = stored.map(|(name, value)| (format!("MINIO_{name}"), value));
         let mut variables: BTreeMap<String, String> = stored.collect();
+        let notify_targets = notify_targets::read(&self.startup_env.variables, &variables);
         variables.extend(self.startup_env.variables.clone());
         let settings = Settings::new(&variables, Path::new(NO_SECRETS))?;
         let (requests_max, queue_timeout) = request_limits(&settings)?;
@@ -91,6 +92,7 @@ impl Config {
                 &mut warnings,
             )?,
             webhooks: webhooks::read(&settings, self.startup_env.certs_dir.as_deref())?,
+            notify_targets,
             warnings,
             ..self.clone()
         })

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::names::{Support, classify, suggest_name};
 
 /// The accepted prefixes, in order of precedence.
-const PREFIXES: [&str; 2] = ["SARSEN_", "MINIO_"];
+pub(crate) const PREFIXES: [&str; 2] = ["SARSEN_", "MINIO_"];
 
 /// A variable that is set, with the full name that the operator used.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::{HostDriveMetrics, HostMetrics};
+use admin_types::events::TargetStatus;
 use auth::Session;
 use cluster_state::{ClusterState, Credential, Lease};
 use drive::{Drive, Status};
@@ -29,8 +30,8 @@ use server_http::listen::{Caller, to_client_connection};
 use server_http::tls::Certificates;
 use server_telemetry::health::{HealthView, Phase, RaftMargin, SetHealth, WriteBlocker};
 use server_telemetry::metrics::{
-    DriveSnapshot, HealSnapshot, MetricsSnapshot, PeerSnapshot, SampleBuffer, ScanProgress,
-    StateUsage,
+    DriveSnapshot, EventSnapshot, HealSnapshot, MetricsSnapshot, PeerSnapshot, SampleBuffer,
+    ScanProgress, StateUsage,
 };
 use server_telemetry::router::MonitoredNode;
 use store::Store;
@@ -161,6 +162,15 @@ impl LocalNode {
         }
     }
 
+    fn event_metrics(&self) -> EventSnapshot {
+        let notifier = &self.sources.notifier;
+        EventSnapshot {
+            targets: notifier.status(&self.store),
+            listeners: notifier.listeners().count() as u64,
+            missed_by_listeners: notifier.listeners().missed_events(),
+        }
+    }
+
     /// Returns the keys with writes in progress on this node.
     pub fn locked_keys(&self) -> Vec<LockedKey> {
         let locked = self.store.locked_keys().into_iter();
@@ -188,6 +198,14 @@ impl LocalNode {
                 }
             }
             newest
+        })
+    }
+
+    /// Returns the status of the notification targets on this node, after checking idle ones.
+    pub fn event_targets(&self) -> BoxFuture<'_, Vec<TargetStatus>> {
+        Box::pin(async move {
+            self.sources.notifier.refresh_states().await;
+            self.sources.notifier.status_with_rules(&self.store)
         })
     }
 
@@ -500,6 +518,7 @@ impl MonitoredNode for LocalNode {
             heal: self.heal_metrics(&peers),
             lifecycle: self.store.counters().lifecycle(),
             queue: self.store.queue().stats(),
+            events: self.event_metrics(),
             audit: self.sources.sinks.audit.stats(),
             log_webhooks: self.sources.sinks.audit.log_stats(),
             auth_failures: self.sources.sinks.auth_failures.by_reason(),

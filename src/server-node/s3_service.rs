@@ -78,12 +78,14 @@ impl Service for S3Service {
         let response = self.handler.call(request, caller).await;
         tracker.record_response(response.status().as_u16(), started.elapsed());
         let operation = operation(response.extensions());
+        // An open event stream must not slow down maintenance.
+        let is_listening = operation.is_some_and(|name| name.starts_with("Listen"));
         response.map(|body| TrackedBody {
             body,
             operation,
             tracker,
             metrics: Arc::clone(&self.metrics),
-            _load: load,
+            _load: (!is_listening).then_some(load),
         })
     }
 }
@@ -94,7 +96,7 @@ pub struct TrackedBody {
     operation: Option<&'static str>,
     tracker: BucketRequest,
     metrics: Arc<Metrics>,
-    _load: ClientLoadGuard,
+    _load: Option<ClientLoadGuard>,
 }
 
 impl Body for TrackedBody {

@@ -1,4 +1,4 @@
-//! Streams traces and logs from all nodes to an admin client.
+//! Streams traces, logs and bucket events from all nodes to a client.
 //!
 //! The node that serves the client long-polls its peers. A peer buffers events between polls, and
 //! unsubscribes when the polls stop.
@@ -13,6 +13,7 @@ use admin_types::diagnostics::LogEntry;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use notify::Notifier;
 use parking_lot::Mutex as SyncMutex;
 use proto::Convert;
 use proto::admin::PollEventsRequest;
@@ -39,12 +40,14 @@ const REMOTE_FEED_TTL: Duration = Duration::from_secs(15);
 /// Delay after a failed poll.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// This node's sources of traces and log lines.
+/// This node's sources of traces, log lines and bucket events.
 pub struct EventSources {
     /// The node's address and deployment.
     pub node_info: NodeContext,
     /// The receivers of request records.
     pub sinks: Arc<RequestSinks>,
+    /// The source of bucket events.
+    pub notifier: Arc<Notifier>,
     pub(crate) log_buffer: Arc<LogBuffer>,
     /// Drive traces and heal traces, in that order.
     traces: [TraceChannel; 2],
@@ -90,12 +93,14 @@ impl EventSources {
     pub fn new(
         node_info: NodeContext,
         sinks: Arc<RequestSinks>,
+        notifier: Arc<Notifier>,
         log_buffer: Arc<LogBuffer>,
         traces: [TraceChannel; 2],
     ) -> Arc<Self> {
         Arc::new(Self {
             node_info,
             sinks,
+            notifier,
             log_buffer,
             traces,
             remote_feeds: SyncMutex::default(),
@@ -106,6 +111,9 @@ impl EventSources {
         let node_info = self.node_info.clone();
         let events = match filter {
             StreamRequest::Trace { kinds, .. } => self.trace(filter, kinds),
+            StreamRequest::Listen(request) => {
+                return self.notifier.listeners().subscribe(request.clone());
+            }
             StreamRequest::Logs { last, .. } => {
                 event_stream(self.log_buffer.subscribe(*last), move |line| {
                     Some(json_line(&line.to_log_entry(&node_info)))

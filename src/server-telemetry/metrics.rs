@@ -4,6 +4,7 @@
 //! keep working. Versions 1 and 3 serve the same values under other names.
 
 mod bucket_requests;
+mod events;
 mod history;
 mod host;
 mod page;
@@ -17,6 +18,7 @@ mod usage;
 mod v1;
 mod v3;
 
+pub use events::EventSnapshot;
 pub use history::{MetricsReading, SampleBuffer};
 pub(crate) use page::ListFormat;
 pub use peers::PeerSnapshot;

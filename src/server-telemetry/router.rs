@@ -277,6 +277,7 @@ mod tests {
                 state_usage: crate::metrics::StateUsage::default(),
                 usage: None,
                 upload_memory: (0, 0),
+                events: crate::metrics::EventSnapshot::default(),
                 keys_moved: 0,
                 lock_denials: 0,
                 governance_bypasses: 0,

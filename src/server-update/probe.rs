@@ -139,6 +139,9 @@ impl Updater {
             region: None,
             domains: Domains::default(),
             body_idle_timeout: limits.idle_timeout,
+            notifier: Arc::clone(&node.sources.notifier),
+            // The probe opens no event stream.
+            subscribe: Box::new(|_| tokio::sync::mpsc::channel(1).1),
             quotas: Arc::new(Quotas::new(Box::new(move |bucket| {
                 usage.borrow().bytes(bucket)
             }))),

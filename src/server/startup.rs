@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::{
-    Deployment, IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StsHandler,
+    Deployment, IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StreamRequest,
+    StsHandler,
 };
 use cluster_state::{ClusterState, Credential};
 use drive::AUDIT_QUEUES;
@@ -15,6 +16,7 @@ use futures_util::future::join_all;
 use kms::Keyring;
 use maintenance::{LifecycleScanner, Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
 use membership::NodeDriveStatus;
+use notify::Notifier;
 use s3_api::Quotas;
 use s3_types::Domains;
 use server_admin::admin_backend::ClusterAdmin;
@@ -59,7 +61,7 @@ use server_telemetry::router::Router;
 use server_telemetry::startup_gate::StartupGate;
 use server_telemetry::{logging, storage_trace};
 use server_update::{Process, Updater};
-use store::QueueRules;
+use store::{QueueRules, Store};
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -208,8 +210,8 @@ async fn run(
     // Start listening now: peers must be able to connect during startup.
     let mut ports = Ports::open(&config, process, &interfaces).await?;
     let (metrics, listening, auth_failures) = (ports.metrics, ports.listening, ports.auth_failures);
-    let (mut started, keyring) = tokio::select! {
-        started = start_node(&config, ports.acceptor.as_ref(), control) => started?,
+    let (mut started, keyring, notifier) = tokio::select! {
+        started = start_node(&config, ports.acceptor.as_ref(), &listening, control) => started?,
         () = stop.next() => return Ok(()),
     };
 
@@ -218,7 +220,7 @@ async fn run(
         effective_config(&config, &started.cluster_state.view().settings.current).maintenance;
     let (rate_tx, rate_rx) = watch::channel(rate);
     let rate: MaintenanceConfigWatch = rate_rx.into();
-    let sources = event_sources(&config, &started, &listening, log_buffer, auth_failures)?;
+    let sources = event_sources(&config, &started, notifier, log_buffer, auth_failures)?;
     let telemetry = (&*metrics, &sources.sinks);
     let background =
         BackgroundTasks::start(&config, &rate, telemetry, &mut started, keyring, control);
@@ -402,14 +404,8 @@ fn build_node(
     node
 }
 
-/// Sets up the sources of logs, traces and audit records.
-fn event_sources(
-    config: &Config,
-    started: &StartedNode,
-    listening: &[SocketAddr],
-    log_buffer: Arc<LogBuffer>,
-    auth_failures: Arc<AuthFailures>,
-) -> io::Result<Arc<EventSources>> {
+/// Returns this node's `host:port`.
+fn node_address(config: &Config, started: &StartedNode, listening: &[SocketAddr]) -> String {
     let node_config = started
         .cluster_handle
         .as_ref()
@@ -419,9 +415,20 @@ fn event_sources(
         .get(&started.topology.node_id)
         .map(ToString::to_string);
     let listen_address = || listening.first().map(ToString::to_string);
+    configured.or_else(listen_address).unwrap_or_default()
+}
+
+/// Sets up the sources of logs, traces and audit records.
+fn event_sources(
+    config: &Config,
+    started: &StartedNode,
+    notifier: Arc<Notifier>,
+    log_buffer: Arc<LogBuffer>,
+    auth_failures: Arc<AuthFailures>,
+) -> io::Result<Arc<EventSources>> {
     let node_info = NodeContext {
         deployment: started.cluster_state.view().deployment.clone(),
-        node: configured.or_else(listen_address).unwrap_or_default(),
+        node: notifier.address().to_owned(),
         domains: Domains::new(config.domains.iter().map(String::as_str)),
     };
     let queue = audit_queue(config, started);
@@ -433,7 +440,9 @@ fn event_sources(
     let drives = started.topology.local_handles();
     let drives = drives.map(|handle| (handle.path(), &handle.tracer));
     let traces = storage_trace::install(drives, &started.store, &started.cluster_state);
-    Ok(EventSources::new(node_info, sinks, log_buffer, traces))
+    Ok(EventSources::new(
+        node_info, sinks, notifier, log_buffer, traces,
+    ))
 }
 
 async fn leave_cluster(cluster_handle: Option<&ClusterHandle>, node: &LocalNode, config: &Config) {
@@ -469,23 +478,50 @@ async fn peer_acceptor(
 async fn start_node(
     config: &Config,
     acceptor: Option<&Arc<PeerAcceptor>>,
+    listening: &[SocketAddr],
     control: &Arc<ServiceControl>,
-) -> Result<(StartedNode, Arc<Keyring>), Error> {
+) -> Result<(StartedNode, Arc<Keyring>, Arc<Notifier>), Error> {
     let started = match acceptor {
         Some(acceptor) => server_cluster::start_node(config, acceptor, control).await?,
         None => start_single_node(config).await?,
     };
-    let rules = queue_rules(config, &started);
+    let notifier = start_notifier(config, &started, listening);
+    let rules = queue_rules(&notifier);
     started.store.queue().set_rules(rules);
     store_format_level(&started).await;
     let keyring = open_keyring(config, &started).await;
     create_initial_buckets(&started).await;
-    Ok((started, keyring))
+    Ok((started, keyring, notifier))
 }
 
 /// Returns the rules that select the entries of the durable queue.
-fn queue_rules(_config: &Config, _started: &StartedNode) -> Vec<Arc<dyn QueueRules>> {
-    Vec::new()
+fn queue_rules(notifier: &Arc<Notifier>) -> Vec<Arc<dyn QueueRules>> {
+    vec![Arc::<Notifier>::clone(notifier)]
+}
+
+/// Creates the notifier with its targets, so that their limits apply to the first write.
+fn start_notifier(
+    config: &Config,
+    started: &StartedNode,
+    listening: &[SocketAddr],
+) -> Arc<Notifier> {
+    let scheme = if config.tls == Tls::Plain {
+        "http"
+    } else {
+        "https"
+    };
+    let endpoint = format!("{scheme}://{}", node_address(config, started, listening));
+    let notifier = Notifier::new(&started.cluster_state, endpoint);
+    let config = effective_config(config, &started.cluster_state.view().settings.current);
+    configure_notifier(&notifier, &started.store, &config);
+    notifier
+}
+
+fn configure_notifier(notifier: &Notifier, store: &Store, config: &Config) {
+    let settings = (config.region.as_deref(), &config.notify_targets[..]);
+    notifier.configure(store, settings, &|| {
+        client_config(&config.webhooks.ca_paths)
+    });
 }
 
 /// Marks new drives with the cluster's format level. The drive probes retry any that fail or hang.
@@ -520,16 +556,7 @@ fn build_service(
     let (node, metrics) = (Arc::clone(node), Arc::clone(metrics));
     let reloadable = Reloadable::new(config.clone(), &started.cluster_state, move |config| {
         rate.send_replace(config.maintenance);
-        node.cluster_state.set_limits(config.state_limits);
-        node.iam.set_root_disabled(config.trust.root_disabled);
-        for pool in &config.pools {
-            if let Some(set) = node.topology.sets.iter().find(|it| it.pattern == pool.args) {
-                node.store.set_classes(set.id.0, pool.classes);
-            }
-        }
-        if let Err(error) = node.sources.sinks.audit.reconfigure(&config.webhooks) {
-            tracing::error!(%error, "failed to configure a webhook");
-        }
+        apply_settings(&node, config);
         let mut tasks = JoinSet::new();
         let ldap = start_ldap(&config.identity, &node.cluster_state, &mut tasks);
         let admin = admin_api::AdminHandler::new(
@@ -545,6 +572,7 @@ fn build_service(
             config.limits.session_duration,
             identity_providers(&config.identity, ldap),
         );
+        let events = Arc::clone(&backend);
         let s3 = S3Service::new(
             s3_api::S3Handler::new(s3_api::S3HandlerConfig {
                 store: Arc::clone(&node.store),
@@ -556,6 +584,8 @@ fn build_service(
                 domains: Domains::new(config.domains.iter().map(String::as_str)),
                 body_idle_timeout: config.limits.idle_timeout,
                 quotas: Arc::clone(&quotas),
+                notifier: Arc::clone(&node.sources.notifier),
+                subscribe: Box::new(move |it| events.subscribe(StreamRequest::Listen(it))),
             }),
             Arc::clone(&metrics),
             slots,
@@ -577,6 +607,21 @@ fn build_service(
     });
     let observed = RequestLogger::new(config.trust.proxies.clone(), Arc::clone(&reloadable), sinks);
     (observed, reloadable)
+}
+
+/// Passes changed settings to the components that are not rebuilt.
+fn apply_settings(node: &LocalNode, config: &Config) {
+    node.cluster_state.set_limits(config.state_limits);
+    node.iam.set_root_disabled(config.trust.root_disabled);
+    for pool in &config.pools {
+        if let Some(set) = node.topology.sets.iter().find(|it| it.pattern == pool.args) {
+            node.store.set_classes(set.id.0, pool.classes);
+        }
+    }
+    if let Err(error) = node.sources.sinks.audit.reconfigure(&config.webhooks) {
+        tracing::error!(%error, "failed to configure a webhook");
+    }
+    configure_notifier(&node.sources.notifier, &node.store, config);
 }
 
 /// Creates the LDAP client, if configured, and spawns its user refresh on `tasks`.

@@ -164,6 +164,16 @@ fn check_lifecycle(input: &[u8]) -> Option<()> {
     Some(())
 }
 
+fn check_notification(input: &[u8]) -> Option<()> {
+    let rules = s3_types::parse_notification(input).ok()?;
+    for rule in &rules {
+        rule.filter.matches(s3_types::EventName::Put, &rule.id);
+    }
+    let document = s3_types::notification_configuration(&rules);
+    assert_eq!(s3_types::parse_notification(document.as_bytes()), Ok(rules));
+    Some(())
+}
+
 fn check_encryption(input: &[u8]) -> Option<()> {
     let encryption = s3_types::parse_encryption(input).ok()?;
     let text = s3_types::encryption_configuration(&encryption);
@@ -201,6 +211,7 @@ pub(super) fn xml(input: &[u8]) -> Option<()> {
         .or_else(|| check_encryption(input))
         .or_else(|| check_object_lock(input))
         .or_else(|| check_lifecycle(input))
+        .or_else(|| check_notification(input))
         .or_else(|| s3_types::parse_versioning(input).ok().map(drop))
         .or_else(|| s3_types::parse_cors(input).ok().map(drop))
         .or_else(|| s3_types::parse_public_access_block(input).ok().map(drop))

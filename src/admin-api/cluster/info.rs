@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use admin_types::events::TargetStatus;
 use admin_types::info::{
     BucketUsageInfo, Count, CountedUsage, DataUsage, DriveInfo, ErasureLayout, ErasureSummary,
     NodeInfo, NodeReport, ObjectCounts, ServerInfo, ServiceStatus, Services, SetCapacity, Size,
-    StorageInfo,
+    StatusById, StorageInfo,
 };
 use cluster_state::{State, weak_password_warning};
 use s3_types::S3Error;
@@ -24,10 +25,12 @@ const LDAP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the server info for `mc admin info`.
 pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let mut info = server_info(ctx).await;
+    let targets = ctx.deployment.local_event_targets();
+    let (mut info, targets) = tokio::join!(server_info(ctx), targets);
     let availability = ctx.deployment.availability();
     info.fault_tolerance = Some(availability.tolerance);
     info.warnings = availability.warnings;
+    add_event_targets(&mut info, targets);
     info.available_version = ctx.deployment.available_version().await;
     // Only root sees this warning, because it would help other users to guess the secret key.
     let root = ctx
@@ -38,6 +41,20 @@ pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let warning = root.and_then(|root| weak_password_warning(&root.secret_key));
     info.warnings.extend(warning);
     json_response(&info)
+}
+
+/// Adds the enabled notification targets, and a warning for each backlog that is stuck.
+fn add_event_targets(info: &mut ServerInfo, targets: Vec<TargetStatus>) {
+    info.warnings
+        .extend(targets.iter().filter_map(TargetStatus::warning));
+    let mut by_kind: BTreeMap<String, StatusById> = BTreeMap::new();
+    for target in targets.into_iter().filter(|it| !it.endpoint.is_empty()) {
+        let status = Some(target.state);
+        let entry = BTreeMap::from([(target.id, ServiceStatus { status })]);
+        by_kind.entry(target.kind).or_default().push(entry);
+        info.sqs_arn.push(target.arn);
+    }
+    info.services.notifications = by_kind.into_iter().map(|it| [it].into()).collect();
 }
 
 /// Builds the part of the server info that the health report also includes.
@@ -99,6 +116,7 @@ async fn services(ctx: &AdminContext) -> Services {
         ldap,
         audit: of_kind("audit"),
         logger: of_kind("logger"),
+        notifications: Vec::new(),
     }
 }
 

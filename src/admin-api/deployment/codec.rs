@@ -21,6 +21,7 @@ convert_oneof!(StreamRequest => pb::EventFilter, pb::event_filter::Kind {
     Trace { kinds, errors_only, min_duration } =>
         Trace(pb::TraceFilter { kinds, errors_only, min_duration_ns: min_duration }),
     Logs { node, last } => Logs(pb::LogFilter { node, last }),
+    Listen(request) => Listen(request),
 });
 convert_oneof!(ProfileRequest => pb::ProfileRequest, pb::profile_request::Kind {
     Timed(duration) => DurationNs(duration),

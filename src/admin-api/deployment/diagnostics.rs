@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use auth::Session;
 use bytes::Bytes;
+use notify::ListenRequest;
 use tokio::sync::mpsc;
 use types::{BucketId, ObjectKey};
 
@@ -55,7 +56,7 @@ pub trait Diagnostics: Send + Sync + 'static {
     fn wait_for_shutdown(&self) -> AdminFuture<()>;
 }
 
-/// A subscription to trace events or logs.
+/// A subscription to trace events, logs or bucket events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StreamRequest {
     /// Trace events (`mc admin trace`).
@@ -74,6 +75,8 @@ pub enum StreamRequest {
         /// Number of past lines to send first, per node.
         last: usize,
     },
+    /// The events of buckets and objects (`mc watch`).
+    Listen(ListenRequest),
 }
 
 /// A kind of trace event. The values are MinIO's trace type bits.

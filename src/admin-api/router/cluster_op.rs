@@ -12,7 +12,7 @@ use crate::cluster::damage::DamageRequest;
 use crate::cluster::heal::{self, HealOp};
 use crate::cluster::service::{self, ServiceReply};
 use crate::cluster::update::{UpdateOp, parse_options};
-use crate::cluster::{info, pools};
+use crate::cluster::{events, info, pools};
 use crate::config::{self, idp};
 use crate::context::AdminContext;
 use crate::deployment::ServiceAction;
@@ -79,6 +79,9 @@ pub(crate) enum ClusterOp {
     SetQuota(String),
     /// Evaluates the lifecycle rules in the body, from a marker on.
     DryRunLifecycle(BucketName, Option<String>),
+    EventStatus,
+    /// Discards the backlog of the notification target with this ARN.
+    PurgeEvents(String),
     Diagnostic(DiagnosticOp),
     /// Exports users, groups, policies and service accounts.
     ExportIam,
@@ -150,6 +153,8 @@ impl ClusterOp {
             ("GET", "get-bucket-quota") => Self::GetQuota(required_bucket()?),
             ("PUT", "set-bucket-quota") => Self::SetQuota(required_bucket()?),
             ("POST", "lifecycle/dry-run") => parse_dry_run(&required_bucket()?, query)?,
+            ("GET", "events/status") => Self::EventStatus,
+            ("POST", "events/purge") => Self::PurgeEvents(query.value("arn").unwrap_or("").into()),
             ("GET", "export-iam") => Self::ExportIam,
             ("PUT", "import-iam") => Self::ImportIam(ImportResponse::StatusOnly),
             ("PUT", "import-iam-v2") => Self::ImportIam(ImportResponse::Report),
@@ -187,7 +192,7 @@ impl ClusterOp {
     pub(crate) fn required_access(&self) -> RequiredAccess {
         let any_of: &[Action] = match self {
             Self::AccountInfo => &[Action::ListAllMyBuckets],
-            Self::ServerInfo => &[Action::ServerInfo],
+            Self::ServerInfo | Self::EventStatus => &[Action::ServerInfo],
             Self::StorageInfo => &[Action::StorageInfo],
             Self::DataUsage => &[Action::DataUsageInfo],
             Self::GetQuota(_) => &[Action::GetBucketQuota],
@@ -214,7 +219,9 @@ impl ClusterOp {
             Self::StartRebalance | Self::RebalanceStatus | Self::StopRebalance => {
                 &[Action::Rebalance]
             }
-            Self::Settings(_) | Self::Providers(_) => &[Action::ConfigUpdate],
+            Self::Settings(_) | Self::Providers(_) | Self::PurgeEvents(_) => {
+                &[Action::ConfigUpdate]
+            }
         };
         let is_self_service = *self == Self::AccountInfo;
         RequiredAccess {
@@ -249,6 +256,8 @@ impl ClusterOp {
             Self::GetQuota(bucket) => quota::info(&bucket, ctx),
             Self::SetQuota(bucket) => quota::set(bucket, ctx).await,
             Self::DryRunLifecycle(bucket, marker) => dry_run::lifecycle(bucket, marker, ctx).await,
+            Self::EventStatus => events::status(ctx).await,
+            Self::PurgeEvents(arn) => events::purge(&arn, ctx).await,
             Self::Diagnostic(op) => op.handle(ctx).await,
             Self::ExportIam => export::export_iam(ctx),
             Self::ImportIam(format) => import::import_iam(format, ctx).await,

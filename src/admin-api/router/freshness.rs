@@ -42,6 +42,7 @@ fn works_without_quorum(parts: &Parts) -> bool {
             "access/bucket",
             "accountinfo",
             "datausageinfo",
+            "events/status",
             "fault-tolerance",
             "info",
             "log",

@@ -1,6 +1,8 @@
 //! Definitions of all runtime settings. Each one takes effect, except those reserved for the
 //! console.
 
+use notify::{Kind, OVERFLOW_KEY};
+
 /// The type of settings whose values are redacted.
 const SECRET: &str = "secret";
 /// The placeholder for a redacted value.
@@ -125,8 +127,30 @@ const WEBHOOK: &[SettingKey] = &[
     COMMENT,
 ];
 
+/// Converts the keys of a kind of notification target, and appends [`OVERFLOW_KEY`].
+const fn target_keys<const N: usize>(own: &[notify::SettingKey]) -> [SettingKey; N] {
+    let (mut keys, mut index, last) = ([COMMENT; N], 0, &OVERFLOW_KEY);
+    while index < N {
+        let key = if index < own.len() { &own[index] } else { last };
+        keys[index] = SettingKey::new(key.name, key.default, key.kind, key.description);
+        index += 1;
+    }
+    keys
+}
+
+macro_rules! notify_subsystem {
+    ($kind:expr) => {
+        Subsystem {
+            name: $kind.subsystem(),
+            description: $kind.description(),
+            multiple_targets: true,
+            keys: &target_keys::<{ $kind.keys().len() + 1 }>($kind.keys()),
+        }
+    };
+}
+
 /// All subsystems, sorted by name.
-pub const SUBSYSTEMS: [Subsystem; 12] = [
+pub const SUBSYSTEMS: [Subsystem; 19] = [
     Subsystem {
         name: "api",
         description: "request limits, CORS, root access and cleanup of stale multipart uploads",
@@ -377,6 +401,13 @@ pub const SUBSYSTEMS: [Subsystem; 12] = [
         multiple_targets: true,
         keys: WEBHOOK,
     },
+    notify_subsystem!(Kind::Amqp),
+    notify_subsystem!(Kind::Kafka),
+    notify_subsystem!(Kind::Mqtt),
+    notify_subsystem!(Kind::Nats),
+    notify_subsystem!(Kind::Postgres),
+    notify_subsystem!(Kind::Redis),
+    notify_subsystem!(Kind::Webhook),
     Subsystem {
         name: "region",
         description: "legacy alias of site",

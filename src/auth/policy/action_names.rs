@@ -5,12 +5,10 @@ use crate::action::Action;
 
 /// Bucket actions that policies may name even if they are not implemented. All `EXTRA_` lists
 /// come from the S3 Service Authorization Reference and from MinIO.
-const EXTRA_BUCKET_ACTIONS: [&str; 7] = [
+const EXTRA_BUCKET_ACTIONS: [&str; 5] = [
     "s3:HeadBucket",
-    "s3:ListenBucketNotification",
     "s3:PutAccelerateConfiguration",
     "s3:PutBucketLogging",
-    "s3:PutBucketNotification",
     "s3:PutBucketWebsite",
     "s3:PutReplicationConfiguration",
 ];
@@ -20,7 +18,7 @@ const EXTRA_OBJECT_ACTIONS: [&str; 4] = [
     "s3:ResetBucketReplicationState",
     "s3:RestoreObject",
 ];
-const EXTRA_SERVER_ACTIONS: &str = "s3:ListenNotification \
+const EXTRA_SERVER_ACTIONS: &str = "\
     admin:BandwidthMonitor admin:CancelBatchJob admin:ClusterInfo admin:ConfigUpdate admin:ConsoleLog \
     admin:DataUsageInfo admin:Decommission admin:DescribeBatchJob \
     admin:DriveInfo admin:ExportBucketMetadata admin:ExportIAM admin:ForceUnlock admin:GenerateBatchJob \

@@ -5,6 +5,7 @@ use http::header::LAST_MODIFIED;
 use s3_types::{GetObjectAttributes, ListedPart, ObjectAttributes, ObjectTarget, S3Error};
 use types::Etag;
 
+use crate::events::publish_read;
 use crate::handler::S3Handler;
 use crate::metadata::from_stored_checksum;
 use crate::object::{find, load_sse, with_version};
@@ -29,6 +30,8 @@ pub(crate) async fn get(
         sse_mode.as_ref(),
         &mut found.metadata.extents,
     )?;
+    let event = (s3_types::EventName::Attributes, &op.bucket, &op.key);
+    publish_read(handler, req, event, &found, None);
     let (header, metadata) = (&found.header, &found.metadata);
     let parts = metadata.extents.iter().filter(|extent| extent.number > 0);
     let part = |extent: &store::Extent| ListedPart {

@@ -3,11 +3,12 @@
 use auth::Action;
 use cluster_state::Bucket;
 use http::StatusCode;
-use s3_types::{ErrorCode, ObjectTarget, S3Error};
+use s3_types::{ErrorCode, EventName, ObjectTarget, S3Error};
 use store::{RetentionChange, StoredVersion};
 use types::{ObjectLock, Retention, Timestamp};
 
 use crate::error::map_store_error;
+use crate::events::publish_read;
 use crate::handler::S3Handler;
 use crate::object::{delete_marker_error, find, with_version};
 use crate::request::S3Request;
@@ -102,7 +103,7 @@ pub(crate) async fn get_retention(
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
     let serialize = |lock: ObjectLock| Some(s3_types::retention(Some(lock.retention?)));
-    get(handler, op, req, serialize).await
+    get(handler, op, req, EventName::GetRetention, serialize).await
 }
 
 pub(crate) async fn get_legal_hold(
@@ -111,7 +112,7 @@ pub(crate) async fn get_legal_hold(
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
     let serialize = |lock: ObjectLock| lock.legal_hold.map(s3_types::legal_hold);
-    get(handler, op, req, serialize).await
+    get(handler, op, req, EventName::GetLegalHold, serialize).await
 }
 
 /// Responds with the document that `serialize` returns for a version's lock.
@@ -119,6 +120,7 @@ async fn get(
     handler: &S3Handler,
     op: &ObjectTarget,
     req: &S3Request,
+    event: EventName,
     serialize: fn(ObjectLock) -> Option<String>,
 ) -> Result<S3Response, S3Error> {
     check_enabled(&req.bucket(&op.bucket)?)?;
@@ -126,6 +128,7 @@ async fn get(
     let (found, versioned) = find(handler, req, target, "GET").await?;
     let document = serialize(found.metadata.lock);
     let document = document.ok_or(ErrorCode::NoSuchObjectLockConfiguration)?;
+    publish_read(handler, req, (event, &op.bucket, &op.key), &found, None);
     let response = S3Response::xml(StatusCode::OK, document);
     Ok(with_version(response, versioned, found.header.version))
 }

@@ -34,6 +34,10 @@ pub(crate) fn required_action(op: &Op) -> Option<Action> {
         Op::PutBucketLifecycleConfiguration(_) | Op::DeleteBucketLifecycle(_) => {
             Action::PutLifecycleConfiguration
         }
+        Op::GetBucketNotificationConfiguration(_) => Action::GetBucketNotification,
+        Op::PutBucketNotificationConfiguration(_) => Action::PutBucketNotification,
+        Op::ListenBucketNotification(_) => Action::ListenBucketNotification,
+        Op::ListenNotification(_) => Action::ListenNotification,
         Op::GetBucketCors(_) => Action::GetBucketCORS,
         Op::PutBucketCors(_) | Op::DeleteBucketCors(_) => Action::PutBucketCORS,
         Op::GetPublicAccessBlock(_) => Action::GetBucketPublicAccessBlock,
@@ -119,7 +123,6 @@ fn unset_config_action(kind: UnsetConfiguration) -> Action {
     match kind {
         UnsetConfiguration::Accelerate => Action::GetAccelerateConfiguration,
         UnsetConfiguration::Logging => Action::GetBucketLogging,
-        UnsetConfiguration::Notification => Action::GetBucketNotification,
         UnsetConfiguration::Replication => Action::GetReplicationConfiguration,
         UnsetConfiguration::RequestPayment => Action::GetBucketRequestPayment,
         UnsetConfiguration::Website => Action::GetBucketWebsite,

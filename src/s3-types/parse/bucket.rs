@@ -4,6 +4,7 @@ use http::Method;
 use types::BucketName;
 
 use crate::error::S3Error;
+use crate::notification::{Listen, ListenToBucket};
 use crate::object_lock::{BUCKET_LOCK_ENABLED, flag_header};
 use crate::op::{
     BucketTarget, CreateBucket, Encoding, GetAbsentConfiguration, ListMultipartUploads,
@@ -90,6 +91,12 @@ pub(super) fn bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op
         (&Method::GET, "lifecycle") => Op::GetBucketLifecycleConfiguration(target),
         (&Method::PUT, "lifecycle") => Op::PutBucketLifecycleConfiguration(target),
         (&Method::DELETE, "lifecycle") => Op::DeleteBucketLifecycle(target),
+        (&Method::GET, "notification") => Op::GetBucketNotificationConfiguration(target),
+        (&Method::PUT, "notification") => Op::PutBucketNotificationConfiguration(target),
+        (&Method::GET, "events") => {
+            let listen = Listen::parse(head.query)?;
+            Op::ListenBucketNotification(ListenToBucket { bucket, listen })
+        }
         (&Method::GET, "cors") => Op::GetBucketCors(target),
         (&Method::PUT, "cors") => Op::PutBucketCors(target),
         (&Method::DELETE, "cors") => Op::DeleteBucketCors(target),
@@ -145,7 +152,6 @@ fn unset_config(selector: &str) -> Option<UnsetConfiguration> {
     Some(match selector {
         "accelerate" => UnsetConfiguration::Accelerate,
         "logging" => UnsetConfiguration::Logging,
-        "notification" => UnsetConfiguration::Notification,
         "replication" => UnsetConfiguration::Replication,
         "requestPayment" => UnsetConfiguration::RequestPayment,
         "website" => UnsetConfiguration::Website,
@@ -183,7 +189,6 @@ fn unimplemented_names(selector: &str) -> [&'static str; 3] {
             "PutBucketDefaultStorageClass",
             "",
         ],
-        "events" => ["ListenBucketNotification", "", ""],
         "intelligent-tiering" => [
             "GetBucketIntelligentTieringConfiguration",
             "PutBucketIntelligentTieringConfiguration",
@@ -213,7 +218,6 @@ fn unimplemented_names(selector: &str) -> [&'static str; 3] {
             "PutBucketMetricsConfiguration",
             "DeleteBucketMetricsConfiguration",
         ],
-        "notification" => ["", "PutBucketNotificationConfiguration", ""],
         "replication" => ["", "PutBucketReplication", "DeleteBucketReplication"],
         "requestPayment" => ["", "PutBucketRequestPayment", ""],
         "session" => ["CreateSession", "", ""],

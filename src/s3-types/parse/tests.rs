@@ -170,11 +170,6 @@ fn identifies_unimplemented_operations() {
     let table = [
         ("POST", "/", "AssumeRole"),
         ("GET", "/abc?inventory", "GetBucketInventoryConfiguration"),
-        (
-            "GET",
-            "/abc?events=s3:ObjectCreated:*",
-            "ListenBucketNotification",
-        ),
         ("POST", "/abc/k?select&select-type=2", "SelectObjectContent"),
         ("POST", "/abc/k?restore", "RestoreObject"),
         ("GET", "/abc/k?torrent", "GetObjectTorrent"),

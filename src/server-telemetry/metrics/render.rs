@@ -110,6 +110,7 @@ fn node_activity(page: &mut Page, metrics: &Metrics, snapshot: &MetricsSnapshot)
     if let Some(peers) = &snapshot.peers {
         peers.write(page);
     }
+    snapshot.events.write(page);
     audit(page, &snapshot.audit);
     log_webhooks(page, &snapshot.log_webhooks);
     auth_failures(page, &snapshot.auth_failures, snapshot.auth_delayed);

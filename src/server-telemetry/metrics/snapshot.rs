@@ -6,7 +6,7 @@ use server_delivery::OutboxStats;
 use types::Geometry;
 
 use crate::health::HealthView;
-use crate::metrics::{PeerSnapshot, StateUsage, Usage, v3};
+use crate::metrics::{EventSnapshot, PeerSnapshot, StateUsage, Usage, v3};
 
 /// A metrics endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,6 +101,8 @@ pub struct MetricsSnapshot {
     pub lifecycle: store::LifecycleStats,
     /// This node's part of the durable queue.
     pub queue: Vec<store::TargetStats>,
+    /// The notification targets and event listeners of this node.
+    pub events: EventSnapshot,
     /// Statistics of each audit target.
     pub audit: Vec<OutboxStats>,
     /// Statistics of each log webhook.

@@ -91,7 +91,7 @@ const GROUPS: &[(&str, &[Rename])] = &[
     ("/debug/go", &[]),
     ("/ilm", &[("node_ilm_", "")]),
     ("/logger/webhook", &[("cluster_webhook_", "")]),
-    ("/notification", &[]),
+    ("/notification", &[("notify_", "")]),
     ("/replication", &[]),
     ("/scanner", &[("node_scanner_", "")]),
     (

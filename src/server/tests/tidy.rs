@@ -34,7 +34,7 @@ const LAYERS: [&[&str]; 25] = [
     &["proto"],
     &["rpc"],
     &["cluster-state", "store"],
-    &["maintenance", "iam"],
+    &["maintenance", "iam", "notify"],
     &["s3-api", "admin-api"],
     &["server-host"],
     &["server-certs"],

@@ -43,7 +43,7 @@ pub struct EventContext {
     pub origin: ChangeOrigin,
     /// The S3 operation, such as `PutObject`.
     pub operation: String,
-    /// The caller's access key. Empty for an anonymous request.
+    /// The caller, or the user that owns its credentials. Empty for an anonymous request.
     pub principal: String,
     /// The client's IP address.
     pub source_ip: String,

@@ -82,6 +82,7 @@ fn test_snapshot() -> MetricsSnapshot {
         log_webhooks: Vec::new(),
         auth_failures: Vec::new(),
         auth_delayed: 0,
+        events: crate::metrics::EventSnapshot::default(),
         lifecycle: store::LifecycleStats::default(),
         queue: Vec::new(),
         heal: HealSnapshot {

@@ -1,0 +1,180 @@
+//! Delivery to one enabled target: of queue entries, and of events that are kept only in memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use notify_targets::{Message, SendError, Target};
+use parking_lot::Mutex;
+use prost::Message as _;
+use store::{DeliveryLimits, DeliveryOutcome, QueueConsumer, QueuedEntry};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use crate::event::Event;
+use crate::record::Renderer;
+
+const BATCH_LEN: usize = 256;
+/// With two batches in flight, one slow event does not stop all others.
+const CONCURRENT_BATCHES: usize = 2;
+/// How many events of reads may wait for one target.
+const MEMORY_QUEUE_LEN: usize = 4096;
+/// How long the result of a delivery or check stands for the target's state.
+const STATE_TTL: Duration = Duration::from_secs(10);
+
+/// The counts of one target that the queue does not keep. They outlive changes of its settings.
+#[derive(Default)]
+pub(crate) struct Counters {
+    /// Acknowledged events of the in-memory queue.
+    pub(crate) sent: AtomicU64,
+    /// Events of the in-memory queue that failed or did not fit.
+    pub(crate) dropped: AtomicU64,
+    /// Events of both queues that are in flight.
+    pub(crate) sending: AtomicU64,
+}
+
+/// Counts events as in flight until it is dropped.
+struct InFlight<'a>(&'a AtomicU64, u64);
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(self.1, Relaxed);
+    }
+}
+
+/// The client of an enabled target.
+pub(crate) struct Courier {
+    pub(crate) target: Target,
+    renderer: Arc<Renderer>,
+    counters: Arc<Counters>,
+    memory_queue: mpsc::Sender<Message>,
+    /// When the target was last contacted, and why that failed.
+    state: Mutex<(Option<Instant>, Option<String>)>,
+}
+
+impl Courier {
+    /// Creates the client, and spawns the task that drains its in-memory queue until it is dropped.
+    pub(crate) fn spawn(
+        target: Target,
+        renderer: &Arc<Renderer>,
+        counters: &Arc<Counters>,
+    ) -> Arc<Self> {
+        let (memory_queue, mut receiver) = mpsc::channel(MEMORY_QUEUE_LEN);
+        let courier = Arc::new(Self {
+            target,
+            renderer: Arc::clone(renderer),
+            counters: Arc::clone(counters),
+            memory_queue,
+            state: Mutex::default(),
+        });
+        let (weak, counters) = (Arc::downgrade(&courier), Arc::clone(counters));
+        tokio::spawn(async move {
+            let mut batch = Vec::new();
+            while receiver.recv_many(&mut batch, BATCH_LEN).await > 0 {
+                let sent = match weak.upgrade() {
+                    Some(courier) => courier.send(&batch).await.into_iter().flatten().count(),
+                    None => 0,
+                };
+                let dropped = batch.len().saturating_sub(sent);
+                counters.sent.fetch_add(sent as u64, Relaxed);
+                counters.dropped.fetch_add(dropped as u64, Relaxed);
+                batch.clear();
+            }
+        });
+        courier
+    }
+
+    /// Attempts to send a message once, in the background.
+    pub(crate) fn send_best_effort(&self, message: Message) {
+        if self.memory_queue.try_send(message).is_err() {
+            self.counters.dropped.fetch_add(1, Relaxed);
+        }
+    }
+
+    /// Returns why the last delivery or check failed.
+    pub(crate) fn last_error(&self) -> Option<String> {
+        self.state.lock().1.clone()
+    }
+
+    /// Starts a connection check, unless the target was contacted recently.
+    pub(crate) fn spawn_check(self: Arc<Self>) -> Option<JoinHandle<()>> {
+        {
+            let (contacted, _) = &mut *self.state.lock();
+            if contacted.is_some_and(|at| at.elapsed() < STATE_TTL) {
+                return None;
+            }
+            *contacted = Some(Instant::now());
+        }
+        Some(tokio::spawn(async move {
+            let error = self.target.check().await.err().map(|it| it.to_string());
+            if let Some(error) = error.as_ref().filter(|_| self.last_error().is_none()) {
+                let endpoint = self.target.config().endpoint();
+                tracing::warn!(endpoint, error, "failed to connect to notification target");
+            }
+            *self.state.lock() = (Some(Instant::now()), error);
+        }))
+    }
+
+    async fn send(&self, batch: &[Message]) -> Vec<Result<(), SendError>> {
+        let in_flight = InFlight(&self.counters.sending, batch.len() as u64);
+        in_flight.0.fetch_add(in_flight.1, Relaxed);
+        let results = self.target.send(batch).await;
+        *self.state.lock() = (Some(Instant::now()), outage(&results).cloned());
+        results
+    }
+}
+
+/// Returns the reason if the target was unavailable for the whole batch.
+fn outage(results: &[Result<(), SendError>]) -> Option<&String> {
+    let mut reasons = results.iter().map(|result| match result {
+        Err(SendError::Unavailable(reason)) => Some(reason),
+        Ok(()) | Err(SendError::Rejected(_)) => None,
+    });
+    let first = reasons.next().flatten();
+    first.filter(|_| reasons.all(|reason| reason.is_some()))
+}
+
+impl QueueConsumer for Courier {
+    fn limits(&self) -> DeliveryLimits {
+        DeliveryLimits {
+            batch_len: BATCH_LEN,
+            concurrency: CONCURRENT_BATCHES,
+        }
+    }
+
+    fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>> {
+        Box::pin(async move {
+            let (mut batch, mut decoded) = (Vec::new(), Vec::new());
+            for QueuedEntry {
+                bucket,
+                key,
+                payload,
+                ..
+            } in entries
+            {
+                let render =
+                    |event| batch.push(self.renderer.message(&event, *bucket, key.as_str()));
+                decoded.push(Event::decode(&payload[..]).map(render));
+            }
+            let results = self.send(&batch).await;
+            let (is_outage, mut results) = (outage(&results).is_some(), results.into_iter());
+            let outcome = |decoded: Result<(), prost::DecodeError>| {
+                let corrupt = |error| SendError::Rejected(format!("corrupt event: {error}"));
+                Some(
+                    match decoded.map_or_else(|it| Some(Err(corrupt(it))), |()| results.next())? {
+                        Ok(()) => DeliveryOutcome::Delivered,
+                        Err(SendError::Rejected(reason)) => DeliveryOutcome::Rejected(reason),
+                        Err(SendError::Unavailable(reason)) if is_outage => {
+                            DeliveryOutcome::Unavailable(reason)
+                        }
+                        // The target accepted other events, which this one must not delay.
+                        Err(SendError::Unavailable(reason)) => DeliveryOutcome::Retry(reason),
+                    },
+                )
+            };
+            decoded.into_iter().map_while(outcome).collect()
+        })
+    }
+}

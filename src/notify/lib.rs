@@ -1,0 +1,36 @@
+//! Bucket notifications: turns changes into S3 events, and delivers them (decision 0070).
+//!
+//! The [`Notifier`] of a key's leaseholder matches each change against the bucket's rules. The
+//! store commits the resulting queue entries together with the change, and passes them back for
+//! delivery until the target has acknowledged them.
+//!
+//! # Invariants
+//!
+//! - Whether an event is queued depends only on the bucket's rules, never on the node's settings.
+//! - A queued event is discarded only by an administrator, or if its target can never accept it.
+//! - Events of reads and of buckets, and all events for [`Listeners`], are kept only in memory.
+//!
+//! # Examples
+//!
+//! ```
+//! use notify::TargetName;
+//!
+//! let name = TargetName::parse_arn("arn:minio:sqs::PRIMARY:webhook");
+//! assert_eq!(name, TargetName::parse_arn("arn:minio:sqs:eu-1:primary:webhook"));
+//! assert!(name.is_some());
+//! ```
+
+mod delivery;
+mod event;
+mod listeners;
+mod name;
+mod notifier;
+mod record;
+mod settings;
+
+pub use event::Occurrence;
+pub use listeners::{ListenRequest, Listeners, bucket_of_line};
+pub use name::TargetName;
+pub use notifier::{Notifier, find_subscriber};
+pub use notify_targets::{Kind, SettingError, SettingKey, Target};
+pub use settings::{OVERFLOW_KEY, TargetSettings};

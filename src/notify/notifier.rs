@@ -1,0 +1,370 @@
+//! [`Notifier`]: matches events against rules, and manages this node's targets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use admin_types::events::TargetStatus;
+use bytes::Bytes;
+use cluster_state::{ClusterState, IndexKey, State};
+use crypto::EtagCipher;
+use futures_util::future::join_all;
+use notify_targets::Target;
+use parking_lot::RwLock;
+use prost::Message;
+use rustls::ClientConfig;
+use s3_types::{ErrorCode, NotificationRule, S3Error};
+use store::{
+    Change, EventContext, NewEntry, QueueConsumer, QueueRules, Store, TargetId, TargetStats,
+    WhenFull,
+};
+use tokio::time::timeout;
+use types::BucketId;
+
+use crate::delivery::{Counters, Courier};
+use crate::event::{Event, Occurrence, now};
+use crate::listeners::Listeners;
+use crate::name::TargetName;
+use crate::record::Renderer;
+use crate::settings::{DEFAULT_LIMIT, TargetSettings};
+
+/// How long a status request waits for connection checks. They continue afterwards.
+const CHECK_WAIT: Duration = Duration::from_secs(2);
+
+/// A target in this node's settings.
+struct ConfiguredTarget {
+    settings: TargetSettings,
+    /// `None` if the target is disabled, or the reason why its settings are invalid.
+    courier: Result<Option<Arc<Courier>>, String>,
+    counters: Arc<Counters>,
+}
+
+impl ConfiguredTarget {
+    fn courier(&self) -> Option<&Arc<Courier>> {
+        self.courier.as_ref().ok()?.as_ref()
+    }
+
+    /// Returns the `state` of [`TargetStatus`], and the error that explains it.
+    fn state(&self) -> (&'static str, Option<String>) {
+        match &self.courier {
+            Err(reason) => ("invalid", Some(reason.clone())),
+            Ok(None) => ("disabled", None),
+            Ok(Some(courier)) => match courier.last_error() {
+                None => (TargetStatus::ONLINE, None),
+                error => ("offline", error),
+            },
+        }
+    }
+}
+
+/// The source of this node's events, and its clients for the notification targets.
+pub struct Notifier {
+    cluster_state: Arc<ClusterState>,
+    renderer: Arc<Renderer>,
+    listeners: Arc<Listeners>,
+    targets: RwLock<BTreeMap<TargetId, ConfiguredTarget>>,
+    /// The names of the targets that this process has seen in settings or rules.
+    names: RwLock<BTreeMap<TargetId, TargetName>>,
+}
+
+impl Notifier {
+    /// Creates a notifier without targets. `endpoint` is this node's URL.
+    pub fn new(cluster_state: &Arc<ClusterState>, endpoint: String) -> Arc<Self> {
+        Arc::new(Self {
+            cluster_state: Arc::clone(cluster_state),
+            renderer: Arc::new(Renderer {
+                deployment: cluster_state.view().deployment.clone(),
+                endpoint,
+                region: RwLock::default(),
+                etag_cipher: EtagCipher::new(cluster_state.keyring_root()),
+            }),
+            listeners: Arc::default(),
+            targets: RwLock::default(),
+            names: RwLock::default(),
+        })
+    }
+
+    /// Returns this node's `host:port`.
+    pub fn address(&self) -> &str {
+        self.renderer.address()
+    }
+
+    /// Returns the subscribers to this node's live events.
+    pub fn listeners(&self) -> &Arc<Listeners> {
+        &self.listeners
+    }
+
+    /// Replaces the region and the targets. Targets with unchanged settings keep their connections.
+    ///
+    /// This does not wait for the network. An invalid target is logged, and its events wait.
+    pub fn configure(
+        &self,
+        store: &Store,
+        (region, all): (Option<&str>, &[TargetSettings]),
+        trust_store: &dyn Fn() -> ClientConfig,
+    ) {
+        *self.renderer.region.write() = region.unwrap_or_default().to_owned();
+        let mut changed = Vec::new();
+        for settings in all {
+            let (id, targets) = (settings.name.queue_id(), self.targets.read());
+            let old = targets.get(&id);
+            if old.is_some_and(|old| old.settings == *settings && old.courier.is_ok()) {
+                continue;
+            }
+            let counters = old.map(|old| Arc::clone(&old.counters)).unwrap_or_default();
+            drop(targets);
+            changed.push((id, self.start_target(settings, counters, trust_store)));
+        }
+        for (id, target) in changed {
+            let consumer = target.courier().cloned();
+            self.names.write().insert(id, target.settings.name.clone());
+            self.targets.write().insert(id, target);
+            let consumer = consumer.map(|it| it as Arc<dyn QueueConsumer>);
+            store.queue().set_consumer(id, consumer);
+        }
+        let is_removed = |_: &TargetId, target: &mut ConfiguredTarget| {
+            !all.iter().any(|it| it.name == target.settings.name)
+        };
+        let removed: Vec<_> = self.targets.write().extract_if(.., is_removed).collect();
+        for (id, _) in removed {
+            store.queue().set_consumer(id, None);
+        }
+    }
+
+    fn start_target(
+        &self,
+        settings: &TargetSettings,
+        counters: Arc<Counters>,
+        trust_store: &dyn Fn() -> ClientConfig,
+    ) -> ConfiguredTarget {
+        let start = |config| {
+            let target = Target::new(config, trust_store())?;
+            let courier = Courier::spawn(target, &self.renderer, &counters);
+            Arc::clone(&courier).spawn_check();
+            Ok(courier)
+        };
+        let courier = settings.config.clone();
+        let courier = courier.and_then(|config| config.map(start).transpose());
+        if let Err(error) = &courier {
+            let name = &settings.name;
+            tracing::error!(%name, %error, "notification target is invalid; its events are queued until it is corrected");
+        }
+        ConfiguredTarget {
+            settings: settings.clone(),
+            courier: courier.map_err(|error| error.to_string()),
+            counters,
+        }
+    }
+
+    /// Checks that each rule names an enabled target, or one that `current` names already.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidArgument` for any other ARN.
+    pub fn check_rules(
+        &self,
+        rules: &[NotificationRule],
+        current: &[NotificationRule],
+    ) -> Result<(), S3Error> {
+        let (targets, current) = (self.targets.read(), Vec::from_iter(target_names(current)));
+        let is_known = |name: TargetName| {
+            let target = targets.get(&name.queue_id());
+            current.contains(&name)
+                || target.is_some_and(|it| it.settings.name == name && it.courier().is_some())
+        };
+        for rule in rules {
+            if !TargetName::parse_arn(&rule.arn).is_some_and(is_known) {
+                let message = "A specified destination ARN does not exist or is not well-formed. \
+                    Verify the destination ARN.";
+                let error = S3Error::new(ErrorCode::InvalidArgument, message);
+                return Err(error.with_detail("ArgumentValue", &rule.arn));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the event of a read or of a bucket, without queueing it durably.
+    ///
+    /// `context` is called only if a rule or a listener selects the event.
+    pub fn publish(
+        &self,
+        rules: &[NotificationRule],
+        occurrence: &Occurrence<'_>,
+        context: impl Fn() -> EventContext,
+    ) {
+        let (bucket, key) = (occurrence.bucket.1, occurrence.key);
+        let event = || Event::new(occurrence, &context());
+        let render = || self.renderer.line(&event(), bucket, key);
+        self.listeners.publish(occurrence, render);
+        for id in matching_targets(rules, occurrence) {
+            if let Some(target) = self.targets.read().get(&id) {
+                match target.courier() {
+                    Some(it) => it.send_best_effort(self.renderer.message(&event(), bucket, key)),
+                    None => drop(target.counters.dropped.fetch_add(1, Relaxed)),
+                }
+            }
+        }
+    }
+
+    /// Checks the connections to the targets that have not been contacted recently.
+    pub async fn refresh_states(&self) {
+        let check = |target: &ConfiguredTarget| Arc::clone(target.courier()?).spawn_check();
+        let checks: Vec<_> = self.targets.read().values().filter_map(check).collect();
+        let _ = timeout(CHECK_WAIT, join_all(checks)).await;
+    }
+
+    /// Returns the status on this node of each target that is configured or has a backlog.
+    pub fn status(&self, store: &Store) -> Vec<TargetStatus> {
+        self.status_including(store, Vec::new())
+    }
+
+    /// Like [`Self::status`], but also includes the targets of all rules, which takes longer.
+    pub fn status_with_rules(&self, store: &Store) -> Vec<TargetStatus> {
+        let state = self.cluster_state.view();
+        let named = subscriptions(&state).map(|(_, name)| name.queue_id());
+        self.status_including(store, named.collect())
+    }
+
+    fn status_including(&self, store: &Store, mut ids: Vec<TargetId>) -> Vec<TargetStatus> {
+        let stats = store.queue().stats();
+        ids.extend(stats.iter().filter(|it| it.pending > 0).map(|it| it.target));
+        ids.extend(self.targets.read().keys());
+        ids.sort_unstable();
+        ids.dedup();
+        let status = |id: TargetId| {
+            let stats = stats.iter().find(|stats| stats.target == id).cloned();
+            Some(self.target_status(self.name(id)?, &stats.unwrap_or_default()))
+        };
+        let mut all: Vec<TargetStatus> = ids.into_iter().filter_map(status).collect();
+        all.sort_by(|a, b| a.arn.cmp(&b.arn));
+        all
+    }
+
+    fn target_status(&self, name: TargetName, stats: &TargetStats) -> TargetStatus {
+        let targets = self.targets.read();
+        let target = targets.get(&name.queue_id());
+        let missing = || ("missing", Some("the target is not configured".to_owned()));
+        let (state, error) = target.map_or_else(missing, ConfiguredTarget::state);
+        let limit = target.map_or(DEFAULT_LIMIT, |it| it.settings.limit);
+        let counters = target
+            .map(|it| Arc::clone(&it.counters))
+            .unwrap_or_default();
+        let courier = target.and_then(ConfiguredTarget::courier);
+        let endpoint = courier.map(|it| it.target.config().endpoint().to_owned());
+        let age_ms = stats
+            .oldest
+            .map(|it| now().as_millis().saturating_sub(it.as_millis()));
+        let overflow = match limit.when_full {
+            WhenFull::Refuse => "reject",
+            WhenFull::Drop => "drop",
+        };
+        TargetStatus {
+            arn: name.to_arn(&self.renderer.region.read()),
+            kind: name.kind.arn_type().to_owned(),
+            id: name.id,
+            endpoint: endpoint.unwrap_or_default(),
+            state: state.to_owned(),
+            errors: BTreeMap::from_iter(error.map(|it| (self.address().to_owned(), it))),
+            backlog: stats.pending,
+            oldest_seconds: age_ms.unwrap_or(0) / 1000,
+            queue_limit: limit.entries_max,
+            is_full: stats.pending >= limit.entries_max,
+            overflow: overflow.to_owned(),
+            sent: stats.delivered + counters.sent.load(Relaxed),
+            failed: stats.failed,
+            dropped: stats.dropped + stats.rejected + counters.dropped.load(Relaxed),
+            sending: counters.sending.load(Relaxed),
+        }
+    }
+
+    /// Returns the name of a notification target, or `None` if another feature owns the ID.
+    fn name(&self, id: TargetId) -> Option<TargetName> {
+        let placeholder = TargetName::from_queue_id(id)?;
+        if let Some(name) = self.names.read().get(&id) {
+            return Some(name.clone());
+        }
+        let state = self.cluster_state.view();
+        let mut named = subscriptions(&state).map(|(_, name)| name);
+        let found = named.find(|name| name.queue_id() == id);
+        self.names.write().extend(found.clone().map(|it| (id, it)));
+        Some(found.unwrap_or(placeholder))
+    }
+}
+
+impl QueueRules for Notifier {
+    fn has_rules(&self, bucket: BucketId) -> bool {
+        let state = self.cluster_state.view();
+        state.buckets.by_id(bucket).is_some_and(|(name, bucket)| {
+            bucket.notification.is_some() || self.listeners.includes_bucket(name)
+        })
+    }
+
+    fn entries_for(&self, change: &Change<'_>) -> Vec<NewEntry> {
+        let state = self.cluster_state.view();
+        let Some((name, bucket)) = state.buckets.by_id(change.bucket) else {
+            return Vec::new();
+        };
+        let Some(occurrence) = Occurrence::of_change(change, name) else {
+            return Vec::new();
+        };
+        let mut payload: Option<Bytes> = None;
+        let encode = || {
+            Event::new(&occurrence, change.context)
+                .encode_to_vec()
+                .into()
+        };
+        let entry = |target| NewEntry {
+            target,
+            payload: payload.get_or_insert_with(encode).clone(),
+            limit: (self.targets.read().get(&target)).map_or(DEFAULT_LIMIT, |it| it.settings.limit),
+        };
+        let targets = matching_targets(bucket.notification_rules(), &occurrence);
+        targets.into_iter().map(entry).collect()
+    }
+
+    fn on_committed(&self, change: &Change<'_>) {
+        if self.listeners.count() == 0 {
+            return;
+        }
+        let state = self.cluster_state.view();
+        let name = state.buckets.by_id(change.bucket).map(|(name, _)| name);
+        if let Some(occurrence) = name.and_then(|name| Occurrence::of_change(change, name)) {
+            self.publish(&[], &occurrence, || change.context.clone());
+        }
+    }
+
+    fn target_name(&self, target: TargetId) -> Option<String> {
+        Some(self.name(target)?.to_arn(&self.renderer.region.read()))
+    }
+}
+
+/// Returns each target that a rule selects the event for, once.
+fn matching_targets(rules: &[NotificationRule], occurrence: &Occurrence<'_>) -> Vec<TargetId> {
+    let matches = |rule: &&NotificationRule| rule.filter.matches(occurrence.name, occurrence.key);
+    let names = target_names(rules.iter().filter(matches));
+    let mut ids: Vec<TargetId> = names.map(|name| name.queue_id()).collect();
+    ids.sort_unstable();
+    ids.dedup();
+    ids
+}
+
+fn target_names<'a>(
+    rules: impl IntoIterator<Item = &'a NotificationRule>,
+) -> impl Iterator<Item = TargetName> {
+    let rules = rules.into_iter();
+    rules.filter_map(|rule| TargetName::parse_arn(&rule.arn))
+}
+
+/// Returns the bucket and the target of every rule.
+fn subscriptions(state: &State) -> impl Iterator<Item = (&String, TargetName)> {
+    let buckets = state.buckets.find(IndexKey::HasNotification);
+    buckets.flat_map(|(name, bucket)| {
+        target_names(bucket.notification_rules()).map(move |target| (name, target))
+    })
+}
+
+/// Returns the name of a bucket that has a rule for `target`.
+pub fn find_subscriber<'a>(state: &'a State, target: &TargetName) -> Option<&'a String> {
+    subscriptions(state).find_map(|(bucket, name)| (name == *target).then_some(bucket))
+}

@@ -1,0 +1,99 @@
+//! Configuration of bucket notification targets. An invalid target does not prevent startup.
+
+use std::collections::BTreeMap;
+
+use notify::{Kind, OVERFLOW_KEY, TargetName, TargetSettings};
+
+use crate::settings::PREFIXES;
+
+type Variables = BTreeMap<String, String>;
+
+/// Returns the name of a key's variable for the default target, without a prefix.
+fn variable_name(kind: Kind, key: &str) -> String {
+    format!("{}_{key}", kind.subsystem()).to_ascii_uppercase()
+}
+
+/// Returns the target ID if `variable`, which has no prefix, is `name` with an optional suffix.
+fn target_id<'a>(variable: &'a str, name: &str) -> Option<&'a str> {
+    match variable.strip_prefix(name)? {
+        "" => Some(TargetName::DEFAULT_ID),
+        suffix => suffix.strip_prefix('_').filter(|id| !id.is_empty()),
+    }
+}
+
+/// Returns the target ID and the value of each variable for `name`, in order of precedence.
+fn values<'a>(variables: &'a Variables, name: &str) -> Vec<(&'a str, &'a String)> {
+    let with_prefix = |prefix: &'static str| {
+        variables.iter().filter_map(move |(variable, value)| {
+            Some((target_id(variable.strip_prefix(prefix)?, name)?, value))
+        })
+    };
+    PREFIXES.into_iter().flat_map(with_prefix).collect()
+}
+
+/// Returns whether a variable, without its prefix, configures a supported kind of target.
+pub(crate) fn is_known_variable(variable: &str) -> bool {
+    Kind::ALL.into_iter().any(|kind| {
+        let keys = kind.keys().iter().map(|key| key.name);
+        let mut keys = keys
+            .chain(kind.variable_aliases().iter().copied())
+            .chain([OVERFLOW_KEY.name]);
+        keys.any(|key| target_id(variable, &variable_name(kind, key)).is_some())
+    })
+}
+
+/// Reads the targets. `stored` holds the runtime settings as variables; `environment` overrides it.
+///
+/// A target keeps the spelling of its ID in the environment. Stored IDs are in lower case.
+pub(crate) fn read(environment: &Variables, stored: &Variables) -> Vec<TargetSettings> {
+    let mut targets: Vec<TargetSettings> = Vec::new();
+    for kind in Kind::ALL {
+        let ids = |variables| {
+            let names = ["enable", kind.endpoint_key()].map(|key| variable_name(kind, key));
+            names
+                .into_iter()
+                .flat_map(move |name| values(variables, &name))
+                .map(|(id, _)| id)
+        };
+        let from_environment = ids(environment).map(str::to_owned);
+        for id in from_environment.chain(ids(stored).map(str::to_ascii_lowercase)) {
+            let name = TargetName { kind, id };
+            let lookup = |key: &str| {
+                let variable = variable_name(kind, key);
+                let sources = [environment, stored].into_iter();
+                let mut all = sources.flat_map(|it| values(it, &variable));
+                let found = all.find(|(id, _)| id.eq_ignore_ascii_case(&name.id));
+                found.map(|(_, value)| value.clone())
+            };
+            if !targets.iter().any(|it| it.name == name) {
+                targets.push(TargetSettings::parse(name.clone(), &lookup));
+            }
+        }
+    }
+    targets
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variables_and_stored_settings_combine_whatever_their_case() {
+        let parse = |text: &str| crate::environment::parse_file(text).unwrap();
+        let environment = parse(
+            "MINIO_NOTIFY_WEBHOOK_ENDPOINT_Main=http://a:1\nSARSEN_NOTIFY_WEBHOOK_ENDPOINT_Main=http://b:2\n\
+             MINIO_NOTIFY_WEBHOOK_ENABLE=on",
+        );
+        let stored = parse(
+            "MINIO_NOTIFY_WEBHOOK_ENDPOINT_MAIN=http://c:3\nMINIO_NOTIFY_WEBHOOK_ENDPOINT_OFF=http://d\n\
+             MINIO_NOTIFY_WEBHOOK_ENABLE_OFF=off",
+        );
+        let describe = |target: &TargetSettings| match &target.config {
+            Ok(Some(config)) => format!("{} {}", target.name.id, config.endpoint()),
+            Ok(None) => format!("{} disabled", target.name.id),
+            Err(error) => format!("{} invalid {}", target.name.id, error.key),
+        };
+        let targets: Vec<String> = read(&environment, &stored).iter().map(describe).collect();
+        assert_eq!(targets, ["_ invalid endpoint", "Main b:2", "off disabled"]);
+    }
+}
