@@ -9,6 +9,7 @@ mod buckets;
 mod cors;
 mod cp;
 mod encrypt;
+mod event;
 mod find;
 mod health;
 mod idp;
@@ -28,6 +29,7 @@ mod support;
 mod tag;
 mod update;
 mod version;
+mod watch;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -199,6 +201,11 @@ pub(crate) enum Command {
     /// Manage lifecycle rules, which expire objects.
     #[command(subcommand)]
     Ilm(Box<ilm::IlmCommand>),
+    /// Manage a bucket's notification rules.
+    #[command(subcommand)]
+    Event(event::EventCommand),
+    /// Print the events of a bucket, or of all buckets, as they happen.
+    Watch(watch::WatchArgs),
     /// Manage batch key rotation jobs.
     #[command(subcommand)]
     Batch(batch::BatchCommand),
@@ -294,19 +301,16 @@ impl Command {
             Self::Ownership(subcommand) => subcommand.run(&session).await,
             Self::Encrypt(subcommand) => subcommand.run(&session).await,
             Self::Ilm(subcommand) => subcommand.run(&session).await,
+            Self::Event(subcommand) => subcommand.run(&session).await,
+            Self::Watch(watch) => watch.run(&session).await,
             Self::Batch(subcommand) => subcommand.run(&session).await,
             Self::Quota(subcommand) => subcommand.run(&session).await,
             Self::Ready(ready) => ready.run(&session).await,
             Self::Ping(ping) => ping.run(&session).await,
             Self::Update(update) => update.run(&session).await,
             Self::Completion { shell } => {
-                let mut script = Vec::new();
-                generate(
-                    shell,
-                    &mut Cli::command(),
-                    session.program.as_str(),
-                    &mut script,
-                );
+                let (program, mut script) = (session.program.as_str(), Vec::new());
+                generate(shell, &mut Cli::command(), program, &mut script);
                 session.output.print_line(String::from_utf8_lossy(&script))
             }
         }

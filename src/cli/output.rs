@@ -99,6 +99,26 @@ pub(crate) fn format_time(timestamp: Timestamp) -> String {
     timestamp.to_utc().strftime("%F %T UTC").to_string()
 }
 
+/// Aligns rows in columns below a heading.
+pub(crate) fn format_table<const N: usize>(
+    heading: [&str; N],
+    mut rows: Vec<[String; N]>,
+) -> String {
+    rows.insert(0, heading.map(str::to_owned));
+    let widths: [usize; N] = std::array::from_fn(|column| {
+        let cells = rows.iter().map(|row| row[column].chars().count());
+        cells.max().unwrap_or_default()
+    });
+    let lines = rows.iter().map(|row| {
+        let cells = row.iter().zip(widths);
+        let cells: Vec<String> = cells
+            .map(|(cell, width)| format!("{cell:width$}"))
+            .collect();
+        cells.join("  ").trim_end().to_owned()
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,6 +3,7 @@
 mod access;
 pub(super) mod config;
 mod damage;
+mod events;
 mod fault_map;
 mod groups;
 mod heal;
@@ -64,6 +65,9 @@ pub(crate) enum AdminCommand {
     /// Manage runtime settings.
     #[command(subcommand)]
     Config(config::ConfigCommand),
+    /// Show the notification targets and their backlogs, or discard a backlog.
+    #[command(subcommand)]
+    Event(events::EventCommand),
     /// Legacy name of `idp`.
     #[command(hide = true, subcommand)]
     Idp(idp::IdpCommand),
@@ -122,6 +126,7 @@ impl AdminCommand {
             Self::NodeCa(command) => command.run(session).await,
             Self::Kms(subcommand) => subcommand.run(session).await,
             Self::Config(subcommand) => subcommand.run(session).await,
+            Self::Event(subcommand) => subcommand.run(session).await,
             Self::Idp(subcommand) => subcommand.run(session).await,
             Self::Bucket(subcommand) => subcommand.run(session).await,
             Self::Info(info) => info.run(session).await,

@@ -60,6 +60,7 @@ fn format_info(info: &ServerInfo) -> Vec<String> {
     }
     lines.extend(info.services.kms_status.first().and_then(format_kms_status));
     lines.extend(format_services(&info.services));
+    lines.extend(format_targets(info));
     if let Some(usage) = &info.usage {
         let (used, buckets) = (format_size(usage.size), info.buckets.count);
         let objects = info.objects.as_ref().map_or(0, |objects| objects.count);
@@ -141,8 +142,23 @@ fn format_services(services: &Services) -> Vec<String> {
     all.filter_map(line).collect()
 }
 
+/// Formats the ARN and status of each notification target.
+fn format_targets(info: &ServerInfo) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (kind, targets) in info.services.notifications.iter().flatten() {
+        for (id, target) in targets.iter().flatten() {
+            let name = format!("{id}:{kind}");
+            let mut arns = info.sqs_arn.iter();
+            let arn = arns.find(|arn| arn.ends_with(&format!(":{name}")));
+            let status = target.status.as_deref().unwrap_or_default();
+            lines.push(format!("{}: {status}.", arn.unwrap_or(&name)));
+        }
+    }
+    lines
+}
+
 /// Formats a number with a noun, which is plural unless the number is 1.
-fn format_count(count: u64, noun: &str) -> String {
+pub(super) fn format_count(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

@@ -6,9 +6,8 @@ use s3_client::AdminRequest;
 use serde_json::{Value, json};
 
 use super::document::rules_to_xml;
-use super::table::format_table;
 use crate::error::Error;
-use crate::output::format_size;
+use crate::output::{format_size, format_table};
 use crate::session::Session;
 
 /// Evaluates `rules` against the whole bucket, and prints the result.

@@ -4,7 +4,7 @@ use s3_client::{array_items, str_field};
 use serde_json::Value;
 
 use super::flags::filter_conditions;
-use crate::output::format_size;
+use crate::output::{format_size, format_table};
 
 /// The parts of a rule that are shown as actions: element, field and text. `{}` is the value.
 const ACTIONS: [(&str, &str, &str); 12] = [
@@ -67,26 +67,6 @@ pub(super) fn format_rules(rules: &[Value]) -> String {
     };
     let heading = ["ID", "STATUS", "FILTER", "ACTIONS"];
     format_table(heading, rules.iter().map(row).collect())
-}
-
-/// Aligns rows in columns below a heading.
-pub(super) fn format_table<const N: usize>(
-    heading: [&str; N],
-    mut rows: Vec<[String; N]>,
-) -> String {
-    rows.insert(0, heading.map(str::to_owned));
-    let widths: [usize; N] = std::array::from_fn(|column| {
-        let cells = rows.iter().map(|row| row[column].chars().count());
-        cells.max().unwrap_or_default()
-    });
-    let lines = rows.iter().map(|row| {
-        let cells = row.iter().zip(widths);
-        let cells: Vec<String> = cells
-            .map(|(cell, width)| format!("{cell:width$}"))
-            .collect();
-        cells.join("  ").trim_end().to_owned()
-    });
-    lines.collect::<Vec<_>>().join("\n")
 }
 
 fn describe_filter(rule: &Value) -> String {
