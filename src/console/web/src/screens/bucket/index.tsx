@@ -6,6 +6,7 @@ import { type Tab, TabbedPage } from "../common/tabbed-page";
 import { Access } from "./access";
 import { ConnectDialog } from "./connect";
 import { Cors } from "./cors";
+import { Events } from "./events";
 import { General } from "./general";
 import { Lifecycle } from "./lifecycle";
 import { BucketPolicy } from "./policy";
@@ -19,6 +20,7 @@ const TABS: Tab[] = [
   { id: "policy", label: "Policy", view: () => <BucketPolicy bucket={currentBucket()} /> },
   { id: "cors", label: "CORS", view: () => <Cors bucket={currentBucket()} /> },
   { id: "lifecycle", label: "Lifecycle", view: () => <Lifecycle bucket={currentBucket()} /> },
+  { id: "events", label: "Events", view: () => <Events bucket={currentBucket()} /> },
   { id: "uploads", label: "Incomplete uploads", view: () => <Uploads bucket={currentBucket()} /> },
 ];
 

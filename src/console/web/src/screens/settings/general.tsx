@@ -23,7 +23,7 @@ const SHOWN_ELSEWHERE = [
 
 async function loadSubsystems() {
   const subsystems = (await fetchHelp()).keysHelp.filter(
-    ({ key }) => !SHOWN_ELSEWHERE.includes(key),
+    ({ key }) => !SHOWN_ELSEWHERE.includes(key) && !key.startsWith("notify_"),
   );
   return Promise.all(
     subsystems.map(async ({ key, description }) => ({

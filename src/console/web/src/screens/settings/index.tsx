@@ -5,12 +5,14 @@ import { General } from "./general";
 import { History } from "./history";
 import { MasterKeys } from "./master-keys";
 import { Migration } from "./migration";
+import { Notifications } from "./notifications";
 import { Security } from "./security";
 import { Targets } from "./targets";
 
 const TABS: Tab[] = [
   { id: "general", label: "General", view: General, action: "admin:ConfigUpdate" },
   { id: "audit", label: "Audit and logs", view: Webhooks, action: "admin:ConfigUpdate" },
+  { id: "events", label: "Notifications", view: Notifications, action: "admin:ServerInfo" },
   { id: "keys", label: "Master keys", view: MasterKeys, action: "kms:Status" },
   { id: "security", label: "Security", view: Security, action: "admin:ConfigUpdate" },
   { id: "export", label: "Export and import", view: Archives },

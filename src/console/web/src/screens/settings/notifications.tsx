@@ -1,0 +1,152 @@
+import { Bell, Trash2 } from "lucide-preact";
+import { useState } from "preact/hooks";
+import { admin } from "../../api/client";
+import { type TargetStatus, fetchEventStatus } from "../../api/events";
+import { ALIAS, command, formatCount, formatDuration, plural } from "../../format";
+import { may } from "../../session";
+import {
+  Async,
+  Empty,
+  IconButton,
+  Notice,
+  Select,
+  Status,
+  Table,
+  confirmAction,
+  useQuery,
+} from "../../ui";
+import { Intro, Panel, capitalize } from "../common/layout";
+import { Targets } from "./targets";
+
+const REFRESH_MS = 5000;
+
+const KINDS = [
+  { value: "notify_webhook", label: "Webhook", addressKey: "endpoint" },
+  { value: "notify_amqp", label: "AMQP", addressKey: "url" },
+  { value: "notify_kafka", label: "Kafka", addressKey: "brokers" },
+  { value: "notify_mqtt", label: "MQTT", addressKey: "broker" },
+  { value: "notify_nats", label: "NATS", addressKey: "address" },
+  { value: "notify_postgres", label: "PostgreSQL", addressKey: "connection_string" },
+  { value: "notify_redis", label: "Redis", addressKey: "address" },
+];
+
+const TONES = {
+  online: "ok",
+  offline: "danger",
+  invalid: "danger",
+  missing: "warning",
+  disabled: "neutral",
+} as const;
+
+export function Notifications() {
+  const query = useQuery(fetchEventStatus, [], { refreshMs: REFRESH_MS });
+  return (
+    <>
+      <Intro text="Targets receive the events that the rules of a bucket select. Events wait on the drives until their target acknowledges them." />
+      <Async query={query}>
+        {({ targets, unreachableNodes }) => (
+          <>
+            {unreachableNodes.length > 0 && (
+              <Notice tone="warning" title="The numbers are incomplete">
+                No response from {unreachableNodes.join(", ")}.
+              </Notice>
+            )}
+            {targets.map((target) => (
+              <FullBacklog key={target.arn} target={target} />
+            ))}
+            <StatusTable targets={targets} />
+          </>
+        )}
+      </Async>
+      {may("admin:ConfigUpdate") && <TargetSettings />}
+    </>
+  );
+}
+
+function FullBacklog({ target }: { target: TargetStatus }) {
+  if (!target.isFull) return null;
+  return (
+    <Notice tone="danger" title={`The backlog of ${target.arn} is full`}>
+      {target.overflow === "drop"
+        ? "New events are dropped."
+        : "Writes that match its rules are rejected."}{" "}
+      Restore the target, raise its queue_limit, or discard the backlog.
+    </Notice>
+  );
+}
+
+function purge({ arn, backlog }: TargetStatus) {
+  confirmAction({
+    title: "Discard the backlog?",
+    message: `${arn} never receives its ${plural(backlog, "waiting event")}. This cannot be undone.`,
+    typeToConfirm: "discard",
+    submitLabel: "Discard events",
+    success: "Backlog discarded",
+    command: command("admin", "event", "purge", "--force", ALIAS, arn),
+    onSubmit: () => admin("POST", "events/purge", { query: { arn } }),
+  });
+}
+
+function StatusTable({ targets }: { targets: TargetStatus[] }) {
+  return (
+    <Table
+      label="Notification targets"
+      rows={targets}
+      rowKey={(target) => target.arn}
+      empty={<Empty icon={Bell} title="No notification targets" />}
+      columns={[
+        { header: "ARN", cell: (target) => target.arn },
+        {
+          header: "State",
+          cell: (target) => (
+            <>
+              <Status tone={TONES[target.state]}>{capitalize(target.state)}</Status>
+              {Object.entries(target.errors).map(([node, error]) => (
+                <div key={node} class="muted small">
+                  {node}: {error}
+                </div>
+              ))}
+            </>
+          ),
+        },
+        { header: "Backlog", align: "right", cell: (target) => formatCount(target.backlog) },
+        {
+          header: "Oldest",
+          align: "right",
+          optional: true,
+          cell: (target) => (target.backlog ? formatDuration(target.oldestSeconds) : "–"),
+        },
+        { header: "Sent", align: "right", optional: true, cell: (it) => formatCount(it.sent) },
+        {
+          header: "Dropped",
+          align: "right",
+          optional: true,
+          cell: (it) => formatCount(it.dropped),
+        },
+        {
+          header: "",
+          cell: (target) =>
+            target.backlog > 0 &&
+            may("admin:ConfigUpdate") && (
+              <IconButton
+                icon={Trash2}
+                label={`Discard the backlog of ${target.arn}`}
+                onClick={() => purge(target)}
+              />
+            ),
+        },
+      ]}
+    />
+  );
+}
+
+function TargetSettings() {
+  const [subsystem, setSubsystem] = useState("notify_webhook");
+  const { addressKey } = KINDS.find(({ value }) => value === subsystem)!;
+  return (
+    <Panel title="Target settings" description="A target must be reachable when you save it.">
+      <Select label="Type" options={KINDS} value={subsystem} onChange={setSubsystem} />
+      <Targets subsystem={subsystem} noun="target" addressKey={addressKey} />
+    </Panel>
+  );
+}
