@@ -2,6 +2,9 @@
 
 from harness import ROOT
 
+# The query of a request whose response streams until the client disconnects.
+LISTEN = "events=s3%3AObjectCreated%3APut"
+
 # S3 operations on bucket `B` with object `k`: name, method, path, query and actions. Any one action
 # is sufficient; those prefixed with + are required in addition.
 S3 = [
@@ -27,6 +30,10 @@ S3 = [
     ("GetBucketLifecycleConfiguration", "GET", "/B", "lifecycle", "GetLifecycleConfiguration"),
     ("PutBucketLifecycleConfiguration", "PUT", "/B", "lifecycle", "PutLifecycleConfiguration"),
     ("DeleteBucketLifecycle", "DELETE", "/B", "lifecycle", "PutLifecycleConfiguration"),
+    ("GetBucketNotificationConfiguration", "GET", "/B", "notification", "GetBucketNotification"),
+    ("PutBucketNotificationConfiguration", "PUT", "/B", "notification", "PutBucketNotification"),
+    ("ListenBucketNotification", "GET", "/B", LISTEN, "ListenBucketNotification"),
+    ("ListenNotification", "GET", "/", LISTEN, "ListenNotification"),
     ("GetBucketCors", "GET", "/B", "cors", "GetBucketCORS"),
     ("PutBucketCors", "PUT", "/B", "cors", "PutBucketCORS"),
     ("DeleteBucketCors", "DELETE", "/B", "cors", "PutBucketCORS"),
@@ -40,7 +47,6 @@ S3 = [
     ("PutBucketAcl", "PUT", "/B", "acl", "PutBucketAcl"),
     ("GetAbsentConfiguration", "GET", "/B", "accelerate", "GetAccelerateConfiguration"),
     ("GetAbsentConfiguration", "GET", "/B", "logging", "GetBucketLogging"),
-    ("GetAbsentConfiguration", "GET", "/B", "notification", "GetBucketNotification"),
     ("GetAbsentConfiguration", "GET", "/B", "replication", "GetReplicationConfiguration"),
     ("GetAbsentConfiguration", "GET", "/B", "requestPayment", "GetBucketRequestPayment"),
     ("GetAbsentConfiguration", "GET", "/B", "website", "GetBucketWebsite"),
@@ -147,6 +153,8 @@ ADMIN = [
     ("GET", "export-bucket-metadata", "", "ExportBucketMetadata"),
     ("PUT", "import-bucket-metadata", "", "ImportBucketMetadata"),
     ("POST", "lifecycle/dry-run", "bucket=none", "s3:PutLifecycleConfiguration +s3:ListBucketVersions"),
+    ("GET", "events/status", "", "ServerInfo"),
+    ("POST", "events/purge", "arn=none", "ConfigUpdate"),
     ("POST", "heal/none", "clientToken=none", "Heal"),
     ("GET", "damage/list", "", "Heal"),
     ("POST", "damage/revert", "bucket=none&key=none", "Heal"),

@@ -81,9 +81,10 @@ def test_shard_transfers_count_as_traffic_between_nodes():
 
 @pytest.mark.slow
 def test_every_query_has_data_and_a_stopped_node_raises_alerts(tmp_path):
+    target = {"SARSEN_NOTIFY_WEBHOOK_ENDPOINT": "http://127.0.0.1:1"}
     with Lab(nodes=4, drives=1) as lab:
         for node in lab.nodes:
-            with_console(node).variables = {"SARSEN_AUDIT_FILE": str(node.home / "audit.log")}
+            with_console(node).variables = {"SARSEN_AUDIT_FILE": str(node.home / "audit.log"), **target}
         node, *_, stopped = lab.start().nodes
         mc, bucket, console = client(node), node.bucket(), Gateway(node).sign_in()
         mc("quota", "set", f"{ALIAS}/{bucket}", "--size", "100GiB")

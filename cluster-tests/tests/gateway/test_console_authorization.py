@@ -5,7 +5,7 @@ import json
 from harness import SECRET, USER, Server
 from harness.gateway import Gateway, failure, succeed, with_console
 from harness.iam import new_policy, new_user, statement
-from harness.routes import ADMIN, S3
+from harness.routes import ADMIN, LISTEN, S3
 from harness.sts import assume
 
 # A direct request differs: it needs no password again, or its response never ends.
@@ -23,6 +23,8 @@ def test_every_route_gives_the_verdict_of_a_direct_request():
             if path not in NOT_COMPARABLE
         ]
         for _, method, path, query, _ in S3:
+            if query == LISTEN:
+                continue
             path = path.replace("B", bucket, 1)
             target = [f"{name}={value}" for name, value in zip(("bucket", "key"), path.split("/", 2)[1:]) if value]
             calls.append((method, path, query, "api/s3?" + "&".join([*target, query])))

@@ -7,7 +7,7 @@ import re
 from harness import PASSWORD, ROOT, SECRET, USER, Server, assert_equal, assert_error, sign
 from harness.headers import response_headers
 from harness.iam import admin, new_service_account, new_user
-from harness.routes import ADMIN, S3, source
+from harness.routes import ADMIN, LISTEN, S3, source
 from harness.sts import ROLE, assume, sts_client
 
 # These responses stream until the client disconnects.
@@ -93,7 +93,7 @@ class Identities:
         for name, identity in self.credentials.items():
             token = {"x-amz-security-token": identity["token"]} if "token" in identity else {}
             credentials = {"user": identity["user"], "secret": identity["secret"]}
-            send = self.read_first_chunk if path in STREAMING else self.server.signed_request
+            send = self.read_first_chunk if path in STREAMING or query == LISTEN else self.server.signed_request
             response = send(method, path, document, {**headers, **token}, query, **credentials)
             if not is_denied(response):
                 allowed.add(name)
