@@ -118,6 +118,19 @@ groups:
     expr: increase(minio_audit_failed_messages{job="sarsen-node"}[15m]) > 0
     labels: {severity: critical}
     annotations: {summary: "{{ $labels.server }} lost audit records for {{ $labels.target_id }}"}
+  - alert: SarsenEventsDelayed
+    expr: sarsen_notify_target_oldest_event_seconds{job="sarsen-node"} > 900
+    labels: {severity: warning}
+    annotations: {summary: "Events for {{ $labels.target_id }} have waited for 15 minutes on {{ $labels.server }}"}
+  - alert: SarsenEventBacklogFilling
+    expr: minio_notify_target_queue_length{job="sarsen-node"} / sarsen_notify_target_queue_limit{job="sarsen-node"} > 0.5
+    for: 1m
+    labels: {severity: critical}
+    annotations: {summary: "The backlog of {{ $labels.target_id }} is over half of its limit on {{ $labels.server }}"}
+  - alert: SarsenEventsDropped
+    expr: increase(sarsen_notify_target_dropped_total{job="sarsen-node"}[15m]) > 0
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.server }} dropped events for {{ $labels.target_id }}"}
   - alert: SarsenAuthFailures
     expr: rate(minio_s3_requests_rejected_auth_total{job="sarsen-node"}[5m]) > 1
     for: 10m
