@@ -34,7 +34,7 @@ pub enum Mode {
 pub enum OwnData {
     /// Changes nothing if they wrote to a bucket that the source also has.
     Refuse,
-    /// Keeps it, and removes no version.
+    /// Keeps it, and removes nothing.
     Keep,
     /// Makes the source's buckets and all identities equal to those of the source.
     Overwrite,

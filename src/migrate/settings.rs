@@ -106,7 +106,7 @@ enum Action {
     None,
     /// Sets or removes it.
     Change,
-    /// Keeps it, because only the target has ever had it.
+    /// Keeps it, although the source does not have it.
     KeepOwn,
     /// Keeps it, because it was changed on the target.
     KeepConflict,
@@ -182,6 +182,9 @@ impl Settings {
             Action::None
         } else if is_unsupported && !setting.is_safe_to_drop() {
             // The earlier value, or the operator's substitute, is closer than none.
+            Action::KeepOwn
+        } else if own == OwnData::Keep && to.is_none() {
+            // The target's own clients may have come to depend on it.
             Action::KeepOwn
         } else if own == OwnData::Overwrite || state.is_untouched(&name, current) {
             Action::Change
@@ -381,6 +384,7 @@ mod tests {
                 decide(OwnData::Overwrite) == Action::Change,
                 source != target
             );
+            assert!(source.is_some() || decide(OwnData::Keep) != Action::Change);
         }
     }
 }

@@ -7,7 +7,8 @@ import os
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import MIB, Server, assert_equal, body, wait_until
+from harness import MIB, SECRET, Server, assert_equal, assert_error, body, wait_until
+from harness.ldap import ANN, STAFF, LdapServer, ldap_login
 from harness.migration import (
     Migration,
     assert_found,
@@ -190,3 +191,27 @@ def test_verification_of_bytes_finds_other_data_under_the_same_etag():
         assert_equal(new.signed_request("PUT", "/plain/key", b"evil", headers, "versionId=null")[0], 200)
         migration.migrate()
         assert_found(migration.migrate("--verify-bytes", code=1)[1], "plain/key", "other data")
+
+
+def test_ldap_policies_and_access_keys_carry_over(tmp_path):
+    with LdapServer(tmp_path / "ldap") as ldap:
+        settings = ldap.settings(SERVER_ADDR=f"127.0.0.1:{ldap.port}", SERVER_INSECURE="on")
+        for_minio = {name.replace("SARSEN", "MINIO"): value for name, value in settings.items()}
+        del for_minio["MINIO_IDENTITY_LDAP_CHECK_INTERVAL"]
+        with Minio(variables=for_minio) as old, Server(1, variables=settings) as new:
+            migration = Migration(old, new)
+            bucket = old.bucket()
+            migration("idp", "ldap", "policy", "attach", "old", "readwrite", "--user", ANN)
+            migration("idp", "ldap", "policy", "attach", "old", "writeonly", "--group", STAFF)
+            key = ("--access-key", "bob-key", "--secret-key", SECRET)
+            migration("idp", "ldap", "accesskey", "create", "old", "bob", *key)
+            assert_equal(migration.migrate()[1], [])
+            ann, bob = new.client(**ldap_login(new, "ann")), new.client(SECRET, "bob-key")
+            ann.list_objects_v2(Bucket=bucket)
+            assert_error("AccessDenied", bob.list_objects_v2, Bucket=bucket)
+            new.client().create_bucket(Bucket="scratch")
+            bob.put_object(Bucket="scratch", Key="key")
+
+            migration("idp", "ldap", "policy", "detach", "old", "readwrite", "--user", ANN)
+            assert_equal(migration.migrate()[0]["settingsChanged"], 1)
+            assert_error("AccessDenied", ann.list_objects_v2, Bucket=bucket)

@@ -220,12 +220,12 @@ async fn assign(
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
     ctx.authorize(Action::AttachUserOrGroupPolicy)?;
-    let (assignment, policies) = (AssignMode::Replace, split_names(&mapping.policy));
-    ctx.change_iam(IdentityChange::AssignPolicies {
+    policies::assign(
         target,
-        mode: assignment,
-        policies,
-    })
+        AssignMode::Replace,
+        split_names(&mapping.policy),
+        ctx,
+    )
     .await
 }
 

@@ -174,7 +174,7 @@ async fn resolve_target(
     })
 }
 
-async fn assign(
+pub(super) async fn assign(
     target: PolicyTarget,
     assignment: AssignMode,
     policies: BTreeSet<String>,

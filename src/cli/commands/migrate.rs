@@ -43,7 +43,7 @@ pub(crate) struct MigrateArgs {
     /// Also read every version from both deployments and compare the data.
     #[arg(long, conflicts_with_all = ["check", "presync"])]
     verify_bytes: bool,
-    /// Continue although clients have written to NEW. Keep their changes, and remove no version.
+    /// Continue although clients have written to NEW. Keep their changes, and remove nothing.
     #[arg(long)]
     merge: bool,
     /// Make NEW equal to OLD. This deletes the identities that only NEW has, and what clients

@@ -279,8 +279,10 @@ pub(super) async fn apply(
                 .insert(name.clone(), value);
         }
     }
-    if !files.is_empty() {
-        import(context, &files).await?;
+    // Keys come last: the target only notes those LDAP groups of their parents that have policies.
+    let keys = BTreeMap::from_iter(files.remove_entry(&IdentityKind::AccessKey.file()));
+    for files in [files, keys].iter().filter(|files| !files.is_empty()) {
+        import(context, files).await?;
     }
     for (setting, request) in removals {
         match request.send().await {
