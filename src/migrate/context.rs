@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
+use std::time::Duration;
 
 use admin_types::kms::MasterKeyStatus;
 use admin_types::update::UpdateStatus;
@@ -10,12 +11,16 @@ use http::Method;
 use s3_client::{AdminRequest, ApiRequest, Error, S3Client, array_items, child_text, str_field};
 use serde_json::Value;
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep};
 
 use crate::report::Reporter;
 use crate::state::{STATE_BUCKET, State};
 
 /// The format level from which a deployment stores foreign versions.
 const FORMAT_LEVEL_MIN: u8 = 4;
+
+/// How long a pass waits for a deployment that has stopped responding.
+const RESTART_TIME_MAX: Duration = Duration::from_secs(90);
 
 /// What a pass does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,6 +52,8 @@ pub struct Options {
     pub mode: Mode,
     /// How it treats the target's own data.
     pub own_data: OwnData,
+    /// Whether [`OwnData::Overwrite`] may be used on a target that no pass has written to.
+    pub is_forced: bool,
     /// The buckets to migrate; all if empty.
     pub buckets: BTreeSet<String>,
     /// Whether the verification also compares the data of every version.
@@ -97,10 +104,20 @@ impl Context {
             )));
         }
         check_target(&target).await?;
-        if options.own_data == OwnData::Refuse && State::exists(&source, target_id).await? {
+        if options.own_data != OwnData::Keep && State::exists(&source, target_id).await? {
             return Err(Error::Config(format!(
                 "`{new}` was migrated to `{old}`, so the arguments seem to be swapped. To copy \
                  back, add --merge"
+            )));
+        }
+        let is_unconfirmed = options.own_data == OwnData::Overwrite && !options.is_forced;
+        if is_unconfirmed
+            && options.mode != Mode::Check
+            && !State::exists(&target, source_id).await?
+        {
+            return Err(Error::Config(format!(
+                "`{new}` has no record of a migration from `{old}`, so --overwrite could delete \
+                 unrelated data. Preview it with --check, then add --force"
             )));
         }
         let arns = array_items(&target_info["sqsARN"]).filter_map(Value::as_str);
@@ -133,11 +150,21 @@ impl Context {
     /// Fails if either deployment has stopped responding.
     pub(crate) async fn check_reachable(&self) -> Result<(), Error> {
         let request = ApiRequest::service(Method::GET, "");
-        tokio::try_join!(
-            self.source.send_once(&request),
-            self.target.send_once(&request)
-        )
-        .map(drop)
+        let probe = || async {
+            tokio::try_join!(
+                self.source.send_once(&request),
+                self.target.send_once(&request)
+            )
+        };
+        let started = Instant::now();
+        loop {
+            match probe().await {
+                Err(error) if error.is_retryable() && started.elapsed() < RESTART_TIME_MAX => {
+                    sleep(Duration::from_secs(1)).await
+                }
+                result => return result.map(drop),
+            }
+        }
     }
 
     /// Returns why the target cannot encrypt with a master key, or `None` if it can.

@@ -9,7 +9,8 @@
 //! - The source receives only GET and HEAD requests.
 //! - A pass changes or removes only what an earlier pass wrote, unless the caller chooses
 //!   [`OwnData::Overwrite`].
-//! - Memory use does not depend on the number or size of the objects.
+//! - Memory use does not depend on the number of keys or on object sizes. The versions of one key
+//!   are held together.
 
 mod context;
 mod objects;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use s3_client::{Error, ListedVersion, S3Client, VersionLister};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use types::Timestamp;
 
@@ -21,8 +21,8 @@ use self::transfer::KeyPair;
 use crate::context::{Context, Mode, OwnData};
 use crate::report::{FindingKind, Phase};
 
-/// How many keys of a listing are read ahead.
-const READ_AHEAD_KEYS: usize = 1000;
+/// How many versions of a listing are read ahead, unless one key has more.
+const READ_AHEAD_VERSIONS: usize = 1000;
 /// The page size for listing a single key.
 const KEY_PAGE_LEN: u32 = 100;
 /// How many hidden keys of a bucket are migrated.
@@ -50,6 +50,10 @@ pub(crate) struct Tally {
     removal_budget: u64,
     /// Whether something differs that a copy does not change.
     has_obstacles: bool,
+    /// Whether a migration has written to the target's bucket.
+    pub(crate) has_imports: bool,
+    /// Whether the verification found versions missing, or could not finish.
+    pub(crate) is_incomplete: bool,
     /// The number of versions that the target's own clients wrote.
     pub(crate) own_versions: u64,
     /// The master keys of the SSE-KMS versions to copy.
@@ -144,9 +148,10 @@ impl Bucket {
         if let Some(error) = &tally.hidden_search_error {
             let message = format!(
                 "may have keys such as `a/b` below an object `a`, which MinIO does not list. They \
-                 are not copied, because the search for them failed: {error}"
+                 are not copied, because the search for them failed: {error}. To accept \
+                 that, add --skip-hidden-keys"
             );
-            reporter.report(FindingKind::Warning, &subject, message);
+            reporter.report(FindingKind::Difference, &subject, message);
         }
     }
 
@@ -262,6 +267,7 @@ impl Walk {
                 let mut tally = bucket.tally.lock();
                 tally.source_versions += versions.len() as u64;
                 tally.target_versions += copies.len() as u64;
+                tally.has_imports |= copies.iter().any(|it| it.is_imported);
             }
             if finds_hidden_keys && !versions.is_empty() {
                 self.search(patterns.push(Some(&key))).await?;
@@ -319,23 +325,34 @@ impl Walk {
 struct Listing {
     head: Option<Versions>,
     /// Yields `Ok(None)` at the end, so that a failed task cannot be taken for it.
-    keys: mpsc::Receiver<Result<Option<Versions>, Error>>,
+    keys: mpsc::Receiver<(
+        Result<Option<Versions>, Error>,
+        Option<OwnedSemaphorePermit>,
+    )>,
 }
 
 impl Listing {
     /// Starts listing a bucket. Without a client, the listing is empty.
     async fn start(client: Option<&Arc<S3Client>>, bucket: &str) -> Result<Self, Error> {
-        let (sender, keys) = mpsc::channel(READ_AHEAD_KEYS);
+        let (sender, keys) = mpsc::channel(READ_AHEAD_VERSIONS);
         let mut listing = Self { head: None, keys };
         let Some(client) = client else {
             return Ok(listing);
         };
         let mut lister = VersionLister::new(Arc::clone(client), bucket, "").with_metadata();
+        let budget = Arc::new(Semaphore::new(READ_AHEAD_VERSIONS));
         tokio::spawn(async move {
             loop {
                 let next = lister.next_key().await;
                 let is_last = !matches!(next, Ok(Some(_)));
-                if sender.send(next).await.is_err() || is_last {
+                let len = next
+                    .iter()
+                    .flatten()
+                    .map(Vec::len)
+                    .sum::<usize>()
+                    .min(READ_AHEAD_VERSIONS);
+                let permit = Arc::clone(&budget).acquire_many_owned(len as u32).await;
+                if sender.send((next, permit.ok())).await.is_err() || is_last {
                     return;
                 }
             }
@@ -354,7 +371,7 @@ impl Listing {
             return Ok(Vec::new());
         }
         let stopped = || Error::Source(std::io::Error::other("the listing has stopped"));
-        let next = self.keys.recv().await.ok_or_else(stopped)??;
+        let next = self.keys.recv().await.ok_or_else(stopped)?.0?;
         Ok(std::mem::replace(&mut self.head, next).unwrap_or_default())
     }
 }

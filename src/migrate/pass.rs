@@ -38,7 +38,10 @@ pub fn run(
         let mut pass = Pass::scan(Arc::new(context)).await?;
         match pass.context.options.mode {
             Mode::Check => pass.settings.report_forecast(&pass.context, &pass.state),
-            Mode::Presync => pass.copy().await?,
+            Mode::Presync => {
+                pass.copy().await?;
+                pass.settings.report_obstacles(&pass.context, &pass.state);
+            }
             Mode::Complete => {
                 pass.copy().await?;
                 pass.finish().await?;
@@ -82,6 +85,13 @@ impl Pass {
             Settings::forget_bucket(name, &mut state);
         }
         let settings = Settings::read(&context, names.clone()).await?;
+        if settings.source_has_identity(context.source.access_key()) {
+            let source = context.source.name();
+            return Err(Error::Config(format!(
+                "`{source}` does not have the root credentials, so it may not see everything: \
+                 update the alias"
+            )));
+        }
         let describe = |name: String| Bucket {
             context: Arc::clone(&context),
             existed: existing.contains(&name),
@@ -92,15 +102,33 @@ impl Pass {
             name,
         };
         let buckets = names.into_iter().map(describe).map(Arc::new).collect();
-        let pass = Self {
+        let mut pass = Self {
             context,
             state,
             settings,
             buckets,
         };
         pass.walk(Phase::Scan, |_| true).await?;
+        let has_imports = pass.buckets.iter().any(|it| it.tally.lock().has_imports);
+        pass.state.is_lost = pass.context.options.own_data != OwnData::Overwrite
+            && (pass.state.is_lost || (has_imports && pass.state.is_empty()));
+        pass.withhold_harmful_settings();
         pass.report_missing_services().await;
         Ok(pass)
+    }
+
+    fn withhold_harmful_settings(&mut self) {
+        self.settings
+            .withhold_unsafe_grants(&self.context, &self.state);
+        for bucket in &self.buckets {
+            let tally = bucket.tally.lock();
+            if tally.is_incomplete {
+                self.settings.withhold_lifecycle(&bucket.name);
+            }
+            if tally.own_versions > 0 && self.context.options.own_data == OwnData::Keep {
+                self.settings.protect_own_data(&bucket.name);
+            }
+        }
     }
 
     /// Applies the settings that the copy needs, and copies the versions.
@@ -135,8 +163,12 @@ impl Pass {
 
     /// Verifies the versions, then applies and verifies all settings.
     async fn finish(&mut self) -> Result<(), Error> {
-        self.walk(Phase::Verify, |bucket| !bucket.is_verified())
-            .await?;
+        // The scan only serves as the verification if no copy has delayed this step.
+        let select: fn(&Bucket) -> bool = match self.buckets.iter().any(|it| it.has_work()) {
+            true => |_| true,
+            false => |bucket| !bucket.is_verified(),
+        };
+        self.walk(Phase::Verify, select).await?;
         // The source may have changed during the copy, which can take days.
         let context = &self.context;
         let mut names = context.list_buckets(&context.source).await?;
@@ -148,11 +180,12 @@ impl Pass {
             }
             is_known
         });
-        let mut settings = Settings::read(context, names).await?;
-        settings
-            .apply(context, &mut self.state, Stage::AfterCopy)
+        self.settings = Settings::read(context, names).await?;
+        self.withhold_harmful_settings();
+        self.settings
+            .apply(&self.context, &mut self.state, Stage::AfterCopy)
             .await?;
-        settings.report_differences(context, &self.state);
+        self.settings.report_differences(&self.context, &self.state);
         Ok(())
     }
 
@@ -164,6 +197,7 @@ impl Pass {
             match Arc::clone(&bucket).walk(phase).await {
                 // Without a complete scan, the target's own data could go unnoticed.
                 Err(error @ Error::Api(_)) if phase != Phase::Scan => {
+                    bucket.tally.lock().is_incomplete = true;
                     let kind = match phase {
                         Phase::Verify => FindingKind::Difference,
                         _ => FindingKind::Failure,

@@ -110,6 +110,8 @@ enum Action {
     KeepOwn,
     /// Keeps it, because it was changed on the target.
     KeepConflict,
+    /// Leaves it as it is, because the source's value would be harmful, for this reason.
+    Withhold(&'static str),
 }
 
 /// A setting and its new value, or `None` to remove it.
@@ -120,6 +122,8 @@ pub(crate) struct Settings {
     buckets: BTreeSet<String>,
     source: Snapshot,
     target: Snapshot,
+    /// The source's values that must not be applied, with the reasons.
+    withheld: BTreeMap<Setting, &'static str>,
 }
 
 impl Settings {
@@ -133,13 +137,68 @@ impl Settings {
             buckets,
             source,
             target,
+            withheld: BTreeMap::new(),
         })
     }
 
     /// Returns whether lifecycle rules on the target can create delete markers in a bucket.
     pub(crate) fn target_has_lifecycle(&self, bucket: &str) -> bool {
         let setting = Setting::Bucket(bucket.to_owned(), BucketSetting::Lifecycle);
-        self.target.0.contains_key(&setting)
+        self.target.0.contains_key(&setting) || self.source.0.contains_key(&setting)
+    }
+
+    /// Returns whether `access_key` belongs to a user or service account of the source, not to root.
+    pub(crate) fn source_has_identity(&self, access_key: &str) -> bool {
+        let setting = |kind| Setting::Identity(kind, access_key.to_owned());
+        [IdentityKind::User, IdentityKind::AccessKey]
+            .map(setting)
+            .iter()
+            .any(|it| self.source.0.contains_key(it))
+    }
+
+    /// Withholds the lifecycle rules of a bucket that lacks versions. They could expire a version
+    /// whose successor has yet to arrive, and the delete marker would hide that.
+    pub(crate) fn withhold_lifecycle(&mut self, bucket: &str) {
+        let setting = Setting::Bucket(bucket.to_owned(), BucketSetting::Lifecycle);
+        self.withheld
+            .insert(setting, "the bucket's copy is incomplete. Migrate again");
+    }
+
+    /// Withholds the settings that would delete, expose or lock the target's own data in a bucket.
+    pub(crate) fn protect_own_data(&mut self, bucket: &str) {
+        use BucketSetting::{Lifecycle, ObjectLock, Policy, Versioning};
+        for kind in [Lifecycle, ObjectLock, Policy, Versioning] {
+            let reason = "it would act on the target's own objects. Set it by hand";
+            self.withheld
+                .insert(Setting::Bucket(bucket.to_owned(), kind), reason);
+        }
+    }
+
+    /// Withholds what could grant more on the target than on the source, or than it does now.
+    pub(crate) fn withhold_unsafe_grants(&mut self, context: &Context, state: &State) {
+        let overwrites = context.options.own_data == OwnData::Overwrite;
+        let root = Setting::Identity(IdentityKind::User, context.target.access_key().to_owned());
+        let is_foreign = |it: &Setting| match self.target.value(it) {
+            Some(value) => {
+                !overwrites && !state.knows(&it.to_string()) && Some(value) != self.source.value(it)
+            }
+            None => *it == root,
+        };
+        let mut withheld = Vec::new();
+        for (setting, entry) in &self.source.0 {
+            if (*setting == root && is_foreign(&root))
+                || identity::references(setting, entry).iter().any(is_foreign)
+            {
+                let reason = "it is or refers to a name that has another meaning on the target, such as \
+                              that of root. Rename one of them";
+                withheld.push((setting.clone(), reason));
+            } else if state.is_lost {
+                let reason = "the record of earlier passes is lost, so it may have been removed from the \
+                              target on purpose. Set it by hand";
+                withheld.push((setting.clone(), reason));
+            }
+        }
+        self.withheld.extend(withheld);
     }
 
     /// Returns whether the source may keep several versions of a key in a bucket.
@@ -180,6 +239,8 @@ impl Settings {
             self.source.0.contains_key(setting) && self.source.value(setting).is_none();
         if current == to.and_then(|entry| entry.canonical.as_deref()) {
             Action::None
+        } else if let Some(reason) = self.withheld.get(setting).filter(|_| to.is_some()) {
+            Action::Withhold(reason)
         } else if is_unsupported && !setting.is_safe_to_drop() {
             // The earlier value, or the operator's substitute, is closer than none.
             Action::KeepOwn
@@ -250,13 +311,18 @@ impl Settings {
         context.reporter.count(|it| it.settings_changed = count);
     }
 
+    /// Reports what no pass changes.
+    pub(crate) fn report_obstacles(&self, context: &Context, state: &State) {
+        self.report(context, state, |_| {});
+    }
+
     /// Reports every setting that differs.
     pub(crate) fn report_differences(&self, context: &Context, state: &State) {
         self.report(context, state, |setting| {
             let message = match (self.source.value(setting), self.target.value(setting)) {
                 (None, _) => "exists only on the target",
                 (_, None) => "is missing on the target",
-                _ => "has another value on the target",
+                _ => "has another value on the target, which stays in force",
             };
             context
                 .reporter
@@ -284,7 +350,21 @@ impl Settings {
                 );
             }
             let to = self.intended(setting, Stage::AfterCopy).flatten();
+            let is_outdated = state.is_untouched(&setting.to_string(), self.target.value(setting));
             match self.decide(setting, to, state, own) {
+                Action::Withhold(reason) => reporter.report(
+                    FindingKind::Difference,
+                    setting,
+                    format_args!("is not applied: {reason}"),
+                ),
+                Action::KeepOwn
+                    if own == OwnData::Refuse
+                        && setting.governs_data()
+                        && (entry.is_none() || is_outdated) =>
+                {
+                    let message = "is not the source's, but stays in force. Remove or replace it";
+                    reporter.report(FindingKind::Difference, setting, message);
+                }
                 Action::Change if entry.is_none_or(|it| it.obstacle.is_none()) => {
                     count += 1;
                     on_change(setting);
@@ -309,6 +389,14 @@ impl Settings {
 }
 
 impl Setting {
+    /// Returns whether the setting can expose or delete objects.
+    fn governs_data(&self) -> bool {
+        matches!(
+            self,
+            Self::Bucket(_, BucketSetting::Policy | BucketSetting::Lifecycle)
+        )
+    }
+
     /// Returns whether the setting is only reported, because the operator has to set it up again.
     fn is_advisory(&self) -> bool {
         matches!(
@@ -370,6 +458,7 @@ mod tests {
                 buckets: BTreeSet::new(),
                 source: snapshot(source),
                 target: snapshot(target),
+                withheld: BTreeMap::new(),
             };
             let mut state = State::default();
             state.confirm(setting.to_string(), left);

@@ -32,6 +32,8 @@ struct Record {
 pub(crate) struct State {
     current: Record,
     stored: Record,
+    /// Whether earlier passes ran, but their record is gone or unreadable. None is stored then.
+    pub(crate) is_lost: bool,
 }
 
 impl State {
@@ -56,15 +58,22 @@ impl State {
                            this pass treats what they copied as the target's own data";
             let kind = FindingKind::Warning;
             context.reporter.report(kind, STATE_BUCKET, message);
-            return Ok(Self::default());
+            return Ok(Self {
+                is_lost: true,
+                ..Self::default()
+            });
         };
         let current = stored.clone();
-        Ok(Self { current, stored })
+        Ok(Self {
+            current,
+            stored,
+            is_lost: false,
+        })
     }
 
     /// Stores the record if it has changed.
     pub(crate) async fn save(&mut self, context: &Context) -> Result<(), Error> {
-        if self.current == self.stored {
+        if self.is_lost || self.current == self.stored {
             return Ok(());
         }
         let json = serde_json::json!(self.current).to_string();
@@ -74,6 +83,11 @@ impl State {
         context.target.send(&request.body(body)).await?;
         self.stored.clone_from(&self.current);
         Ok(())
+    }
+
+    /// Returns whether no record was found.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.stored == Record::default()
     }
 
     pub(crate) fn owns_bucket(&self, name: &str) -> bool {

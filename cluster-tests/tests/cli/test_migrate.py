@@ -2,7 +2,7 @@
 
 import re
 
-from harness import PASSWORD, USER, Server, assert_equal, assert_error
+from harness import PASSWORD, SECRET, USER, Server, assert_equal, assert_error
 from harness.migration import Migration, assert_found, changes, populate
 from harness.scenarios.migration import (
     bucket_names,
@@ -18,6 +18,7 @@ def test_migration_copies_everything_and_keeps_the_targets_own_data():
         migration = Migration(old, new)
         populate(migration)
 
+        assert_found(migration.migrate("--overwrite", code=1)[1], "add --force")
         forecast, findings = migration.migrate("--check")
         assert_equal((findings, bucket_names(new)), ([], set()))
         summary, _ = migration.migrate("--presync")
@@ -34,9 +35,38 @@ def test_migration_copies_everything_and_keeps_the_targets_own_data():
 
         migration.variables["MC_HOST_same"] = f"http://{USER}:{PASSWORD}@localhost:{new.port}"
         migration.assert_fails("the same deployment", "migrate", "--overwrite", "same", "new")
-        migration.assert_fails("swapped", "migrate", "new", "old")
+        migration.assert_fails("swapped", "migrate", "--overwrite", "--force", "new", "old")
         assert_found(migration.migrate("--bucket", "typo", code=1)[1], "no bucket `typo`")
 
         check_later_pass(migration)
         check_after_cutover(migration)
         check_emptied_source(migration)
+
+
+def test_migration_neither_grants_nor_expires_more_than_the_source():
+    with Server(1, variables={"SARSEN_ROOT_USER": "old-root"}) as old, Server(1) as new:
+        migration = Migration(old, new)
+        migration.variables["MC_HOST_old"] = f"http://old-root:{PASSWORD}@{old.address}"
+        for command in (
+            f"admin user add old {USER} {SECRET}",
+            f"admin user svcacct add old {USER} --access-key plain-key --secret-key {SECRET}",
+            f"admin user add old revoked {SECRET}",
+            "mb old/logs",
+            "mb old/data",
+            "mb new/logs",
+            "ilm rule add old/logs --expire-days 1",
+        ):
+            migration(*command.split())
+        for path in ("new/logs/own", "old/data/key"):
+            migration("pipe", path, stdin=b"x")
+        _, findings = migration.migrate("--merge", code=1)
+        assert_found(findings, "difference: access key plain-key", "root")
+        assert_found(findings, "difference: lifecycle of bucket logs", "own objects")
+        assert_error("InvalidAccessKeyId", new.client(SECRET, "plain-key").list_buckets)
+        assert_error("NoSuchLifecycleConfiguration", new.client().get_bucket_lifecycle_configuration, Bucket="logs")
+
+        migration("admin", "user", "remove", "new", "revoked")
+        migration("rb", "--force", "new/sarsen-migration")
+        for _ in range(2):
+            assert_found(migration.migrate("--merge", code=1)[1], "user revoked", "record of earlier passes")
+        assert "revoked" not in migration("admin", "user", "list", "new")

@@ -50,6 +50,9 @@ pub(crate) struct MigrateArgs {
     /// wrote to the migrated buckets.
     #[arg(long, conflicts_with = "merge")]
     overwrite: bool,
+    /// Allow --overwrite although no pass from OLD has written to NEW.
+    #[arg(long, requires = "overwrite")]
+    force: bool,
     /// Migrate only this bucket, and the identities. Can be repeated.
     #[arg(long, value_name = "NAME")]
     bucket: Vec<String>,
@@ -68,7 +71,7 @@ impl MigrateArgs {
             connect(session, &self.target)?,
         );
         let (options, output) = (self.options(), session.output);
-        let mode = options.mode;
+        let (mode, merges) = (options.mode, options.own_data == OwnData::Keep);
         let mut meter = Meter::new(output);
         let bar = meter.bar.clone();
         let reporter = Arc::new(Reporter::new(move |finding| {
@@ -86,13 +89,18 @@ impl MigrateArgs {
         result?;
         let progress = reporter.progress();
         // Only a verification shows whether a failure has left a difference.
-        let problems = match mode {
-            Mode::Presync => progress.differences + progress.failures,
-            _ => progress.differences,
+        let problems = match mode == Mode::Presync || merges {
+            true => progress.differences + progress.failures,
+            false => progress.differences,
         };
         let mut record = counters("summary", &progress);
         record["status"] = json!(if problems == 0 { "success" } else { "error" });
-        output.print(record, summary(mode, &progress, problems))?;
+        let kept = if merges {
+            " The target's own changes were kept."
+        } else {
+            ""
+        };
+        output.print(record, summary(mode, &progress, problems) + kept)?;
         match problems {
             0 => Ok(()),
             _ => Err(Error::PartialFailure(1)),
@@ -112,6 +120,7 @@ impl MigrateArgs {
                 _ => OwnData::Refuse,
             },
             buckets: self.bucket.into_iter().collect(),
+            is_forced: self.force,
             verifies_bytes: self.verify_bytes,
             finds_hidden_keys: !self.skip_hidden_keys,
             workers: self.workers,

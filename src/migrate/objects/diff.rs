@@ -27,6 +27,8 @@ pub(super) enum Delta {
     Extra(ListedVersion),
     /// The versions that both have are in another order.
     Misordered,
+    /// A delete marker that no migration wrote hides the source's current version.
+    Shadowed,
 }
 
 /// Returns the differences between two lists of versions, newest first. The result starts with the
@@ -60,6 +62,14 @@ pub(super) fn diff(
     }
     if !positions.is_sorted_by(|older, newer| older > newer) {
         deltas.push(Delta::Misordered);
+    }
+    if let (Some(current), Some(copy)) = (source.first(), target.first())
+        && !current.is_delete_marker
+        && copy.is_delete_marker
+        && !copy.is_imported
+        && copy.modified >= current.modified
+    {
+        deltas.push(Delta::Shadowed);
     }
     let extra = target
         .iter()

@@ -102,7 +102,7 @@ pub(super) async fn find_below(
         .query("volume", bucket)
         .query("file", &format!("{pattern}/*/**{METADATA_FILE}"));
     request.response_len_max = RESPONSE_LEN_MAX;
-    let response = client.send_once(&request).await?;
+    let response = client.send(&request).await?;
     let parse = || {
         // A format version and the key precede the encrypted archive.
         let (key, ciphertext) = response.body.strip_prefix(&[1])?.split_first_chunk()?;

@@ -3,10 +3,11 @@
 use std::fmt::Display;
 
 use s3_client::{Error, ListedVersion, NULL_VERSION, VersionEncryption};
+use types::ObjectLock;
 
 use super::diff::{Delta, changeable_differences, fixed_differences, obstacle};
 use super::transfer::{Copied, KeyPair};
-use super::{Bucket, OWN_VERSIONS_NAMED_MAX};
+use super::{Bucket, HIDDEN_KEYS_MAX, OWN_VERSIONS_NAMED_MAX};
 use crate::context::{Mode, OwnData};
 use crate::report::{Finding, FindingKind, Phase};
 
@@ -15,6 +16,14 @@ type Subject<'a> = (&'a str, Option<&'a str>);
 
 fn subject(version: &ListedVersion) -> Subject<'_> {
     (&version.key, Some(&version.id))
+}
+
+/// Returns whether `lock` protects a version less than `other` does.
+fn is_weaker(lock: ObjectLock, other: ObjectLock) -> bool {
+    (other.legal_hold == Some(true) && lock.legal_hold != Some(true))
+        || other
+            .retention
+            .is_some_and(|other| !lock.retention.is_some_and(|it| it.extends(other)))
 }
 
 impl Bucket {
@@ -41,6 +50,14 @@ impl Bucket {
                     (version, self.resolve_unconfirmed(phase, pair, copy).await)
                 }
                 Delta::Extra(copy) => (copy, self.resolve_extra(phase, pair, copy).await),
+                Delta::Shadowed => {
+                    if self.context.options.own_data == OwnData::Refuse {
+                        let message = "is hidden by a delete marker that only the target has. Remove \
+                                       that marker";
+                        self.report_obstacle(phase, (key, None), message);
+                    }
+                    continue;
+                }
                 Delta::Misordered => {
                     let message = "its versions are in another order on the target. Remove them \
                                    there, and migrate again";
@@ -93,6 +110,10 @@ impl Bucket {
             return Ok(());
         }
         if stale.is_some_and(|stale| self.keeps(phase, stale)) {
+            if phase == Phase::Scan && self.context.options.own_data == OwnData::Keep {
+                let message = "is not copied, because the target has its own version with this ID";
+                self.report(FindingKind::Warning, subject(version), message);
+            }
             return Ok(());
         }
         let reporter = &self.context.reporter;
@@ -127,6 +148,7 @@ impl Bucket {
                 reporter.count(|it| it.versions_copied += 1);
             }
             Phase::Verify => {
+                self.tally.lock().is_incomplete = true;
                 let message = match stale {
                     Some(_) => "has another time, size or ETag on the target",
                     None => "is missing on the target",
@@ -173,7 +195,11 @@ impl Bucket {
                 let message = format!(
                     "differs in {changed}. A change on the target is only undone by --overwrite"
                 );
-                self.report(self.kind_of_conflict(), subject(copy), message);
+                let kind = match is_weaker(target.attributes.lock, source.attributes.lock) {
+                    true => FindingKind::Difference,
+                    false => self.kind_of_conflict(),
+                };
+                self.report(kind, subject(copy), message);
             }
         }
         if phase == Phase::Verify
@@ -192,8 +218,22 @@ impl Bucket {
         pair: KeyPair<'_>,
         copy: &ListedVersion,
     ) -> Result<(), Error> {
+        if self.keeps(phase, copy) {
+            return Ok(());
+        }
         // A listing alone does not prove that the source has deleted a version.
-        if self.keeps(phase, copy) || (copy.is_imported && pair.source_has(&copy.id).await?) {
+        if pair.source_has(&copy.id).await? {
+            let is_noted = {
+                let keys = &mut self.tally.lock().hidden_keys;
+                keys.len() < HIDDEN_KEYS_MAX
+                    && (keys.insert(copy.key.clone()) || keys.contains(&copy.key))
+            };
+            // Only a key below another object can be hidden.
+            if !is_noted || !copy.key.contains('/') {
+                let message =
+                    "is omitted from the listing of the source, which may lack other keys too";
+                self.report_obstacle(phase, subject(copy), message);
+            }
             return Ok(());
         }
         match phase {

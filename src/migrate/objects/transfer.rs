@@ -6,7 +6,7 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use s3_client::{ByteStream, ChangeTimes, Error, ForeignVersion, ListedVersion, RemoteKey, now};
-use sha2::{Digest, Sha256};
+use s3_types::{Checksum, ChecksumAlgorithm, Checksummer, ObjectChecksum, composite_checksum};
 
 use super::diff::{NANOS_PER_MILLI, identity};
 use crate::context::{Context, OwnData};
@@ -69,18 +69,28 @@ impl<'a> KeyPair<'a> {
             Err(Error::ChecksumMismatch(_)) => {}
             result => return result.map(|()| Copied::Done),
         }
-        // Some ETags only look like an MD5. Two equal reads rule out damage in transit.
-        let first = digest(self.source, &version.id).await?;
         match self.upload(&version, None).await {
             Err(Error::ChecksumMismatch(_)) => {}
             result => return result.map(|()| Copied::Done),
         }
-        (version.etag_is_md5, version.checksum) = (false, None);
-        self.upload(&version, None).await?;
-        match digest(self.target, &version.id).await? == first {
-            true => Ok(Copied::WithoutChecksum),
-            false => Err(Error::ChecksumMismatch(self.target.key.to_owned())),
+        // Some ETags only look like an MD5. The target then verifies the checksums of another read.
+        let mut offset = 0;
+        for index in 0..version.parts.len() {
+            let range = offset..offset + version.parts[index].size;
+            offset = range.end;
+            version.parts[index].checksum =
+                Some(checksum(self.source.download_range(&version, range).await?).await?);
         }
+        let parts = Vec::from_iter(version.parts.iter().filter_map(|part| part.checksum));
+        version.checksum = match composite_checksum(&parts) {
+            None => Some(ObjectChecksum::full_object(
+                digest(self.source, &version.id).await?,
+            )),
+            composite => composite,
+        };
+        version.etag_is_md5 = false;
+        self.upload(&version, None).await?;
+        Ok(Copied::WithoutChecksum)
     }
 
     /// Writes a version. `body` is its data, if a download is already open.
@@ -171,7 +181,8 @@ impl<'a> KeyPair<'a> {
         match self.source.describe(Some(id)).await {
             // The status of a delete marker.
             Err(error) if error.status() == Some(405) => Ok(true),
-            Err(error) if error.is_not_found() => Ok(false),
+            // MinIO rejects some keys that are valid on Sarsen.
+            Err(error) if matches!(error.status(), Some(400 | 404)) => Ok(false),
             result => result.map(|_| true),
         }
     }
@@ -184,13 +195,15 @@ impl<'a> KeyPair<'a> {
 }
 
 /// Returns the SHA-256 of a version's data.
-async fn digest(key: RemoteKey<'_>, id: &str) -> Result<[u8; 32], Error> {
-    let attempt = || async move {
-        let (mut chunks, mut hasher) = (key.download(id).await?.1, Sha256::new());
-        while let Some(chunk) = chunks.try_next().await.map_err(Error::Source)? {
-            hasher.update(&chunk);
-        }
-        Ok(hasher.finalize().into())
-    };
+async fn digest(key: RemoteKey<'_>, id: &str) -> Result<Checksum, Error> {
+    let attempt = || async move { checksum(key.download(id).await?.1).await };
     key.client.retry(attempt).await
+}
+
+async fn checksum(mut chunks: ByteStream) -> Result<Checksum, Error> {
+    let mut hasher = Checksummer::new(ChecksumAlgorithm::Sha256);
+    while let Some(chunk) = chunks.try_next().await.map_err(Error::Source)? {
+        hasher.update(&chunk);
+    }
+    Ok(hasher.finish())
 }

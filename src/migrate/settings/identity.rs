@@ -151,6 +151,29 @@ fn parse_archive(archive: &[u8], caller: &str) -> ZipResult<BTreeMap<Setting, En
     Ok(entries)
 }
 
+/// Returns the users, groups and policies whose rights an entry passes on or extends.
+pub(super) fn references(setting: &Setting, entry: &Entry) -> Vec<Setting> {
+    let Setting::Identity(kind, name) = setting else {
+        return Vec::new();
+    };
+    let value: Value = serde_json::from_str(&entry.document).unwrap_or_default();
+    let identity = |kind, name: &str| Setting::Identity(kind, name.to_owned());
+    let policies = str_field(&value, "policy").split_terminator(',');
+    let mut references = Vec::from_iter(policies.map(|name| identity(IdentityKind::Policy, name)));
+    references.extend(
+        members(&value)
+            .iter()
+            .map(|name| identity(IdentityKind::User, name)),
+    );
+    references.extend(match kind {
+        IdentityKind::AccessKey => Some(identity(IdentityKind::User, str_field(&value, "parent"))),
+        IdentityKind::UserMapping => Some(identity(IdentityKind::User, name)),
+        IdentityKind::GroupMapping => Some(identity(IdentityKind::Group, name)),
+        _ => None,
+    });
+    references
+}
+
 fn is_distinguished_name(name: &str) -> bool {
     name.contains(',')
 }
