@@ -18,6 +18,7 @@ use crate::api::{
 };
 use crate::encryption::tests::secret;
 use crate::files::{TempDir, format};
+use crate::queue_entry::{ChangeId, QueueEntry, QueueEntryId, QueueRead, QueueScan, QueueWrite};
 use crate::record_key::RecordKey;
 use crate::suite::{DriveFactory, run_conformance_suite};
 
@@ -446,6 +447,77 @@ fn scan_pages_through_many_deletions() {
             (next, pages) = (page.next, pages + 1);
         }
         assert_eq!((found, pages), (vec![4, 14], 6));
+    });
+}
+
+/// Builds a commit with a queue entry whose body is `telltale`.
+fn commit_with_entry(sequence: u64) -> Commit {
+    let change = ChangeId {
+        slot: Slot::new(SLOT),
+        key_hash: 1,
+        seq: seq_at(sequence),
+    };
+    let (id, body) = (QueueEntryId::first_of(change), "telltale".into());
+    Commit {
+        queued: vec![QueueEntry { id, body }],
+        ..commit("key", sequence, 1)
+    }
+}
+
+#[test]
+fn queue_entries_are_encrypted_and_raise_the_format_level() {
+    let (dir, commit) = (formatted_dir(), commit_with_entry(1));
+    let drive = open_drive(dir.path());
+    runtime().block_on(async { drive.commit(commit).await.unwrap() });
+    drive.flush();
+    let json = fs::read(dir.path().join("sarsen.json")).unwrap();
+    let json: serde_json::Value = serde_json::from_slice(&json).unwrap();
+    assert_eq!(json["level"], crate::FormatLevel::DATA_SERVICES.0);
+    let runs = fs::read_dir(dir.path().join("index/runs")).unwrap();
+    let log = dir.path().join("index/log/0000000000000001.log");
+    for path in runs.map(|run| run.unwrap().path()).chain([log]) {
+        let bytes = fs::read(&path).unwrap();
+        let mut words = bytes.windows(8).take(1 << 16);
+        assert!(!words.any(|word| word == b"telltale"), "{path:?}");
+    }
+}
+
+#[test]
+fn queue_scan_pages_through_removals_in_runs_and_the_log() {
+    let dir = formatted_dir();
+    let mut options = Options::new(secret());
+    options.limits.max_deletions = 3;
+    let open = || LocalDrive::open(dir.path(), &identity(), &options).unwrap();
+    let entry = |sequence| commit_with_entry(sequence).queued.remove(0);
+    let drive = open();
+    for sequence in 1..=20 {
+        runtime().block_on(async { drive.commit(commit_with_entry(sequence)).await.unwrap() });
+    }
+    for removed in [1..4, 5..14, 15..21] {
+        drive.flush();
+        let write = QueueWrite {
+            remove: removed.map(|sequence| entry(sequence).id).collect(),
+            ..QueueWrite::default()
+        };
+        runtime().block_on(async { drive.write_queue(write).await.unwrap() });
+    }
+    drop(drive);
+    let drive = open();
+    runtime().block_on(async {
+        let (mut next, mut pages, mut changes) = (Some(entry(0).id), 0, Vec::new());
+        while let Some(start) = next {
+            let page = drive.scan_queue(QueueScan {
+                fences: [commit_with_entry(0).fence].into(),
+                start,
+                max_entries: 100,
+            });
+            let page = page.await.unwrap();
+            changes.extend(page.entries.iter().map(|(id, _)| id.change));
+            (next, pages) = (page.next, pages + 1);
+        }
+        let target = None;
+        let found = drive.read_queue(QueueRead { changes, target }).await;
+        assert_eq!((found.unwrap(), pages), (vec![entry(4), entry(14)], 6));
     });
 }
 

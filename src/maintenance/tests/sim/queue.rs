@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use cluster_state::FormatLevel;
-use drive::{Fault, MemoryDrive};
+use drive::{Drive, Fault, MemoryDrive, QueueEntryId};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use store::{
@@ -193,6 +193,10 @@ pub(crate) async fn check(
     let offline = world.bays.iter().flatten();
     let offline = offline.filter(|bay| !online.contains(&bay.drive_index));
     let offline: Vec<MemoryDrive> = offline.map(|bay| bay.drive()).collect();
+    for bay in world.bays.iter().flatten() {
+        // A drive that lost writes in this power cut would not vote.
+        bay.drive().clear_fault(Fault::IgnoreSync);
+    }
     (0..world.plan.nodes).for_each(|node| world.kill(node));
     offline
         .iter()
@@ -218,8 +222,22 @@ async fn check_cleaned_up(world: &World) -> Result<(), String> {
             let mut scan = services.store.healer().scan(HealDepth::Records, None);
             while scan.step().await {}
         }
-        let bays = world.bays.iter().flatten();
-        left = bays.flat_map(|bay| bay.drive().queue_entries()).collect();
+        let owners = world
+            .cluster_state(0)
+            .unwrap()
+            .view()
+            .pools
+            .slot_owners
+            .clone();
+        left.clear();
+        for drive in world.bays.iter().flatten().map(|bay| bay.drive()) {
+            // A delayed message can leave an entry in a pool that its slot has left.
+            let is_owned = |id: &QueueEntryId| {
+                let owner = owners.get(id.change.slot.index());
+                owner.is_none_or(|pool| *pool == drive.identity().pool)
+            };
+            left.extend(drive.queue_entries().into_iter().filter(is_owned));
+        }
         if left.is_empty() {
             return Ok(());
         }
