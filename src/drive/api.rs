@@ -421,7 +421,8 @@ pub trait Drive: Send + Sync {
     fn mark_committed(&self, update: WatermarkUpdate);
     /// Removes records, and the shard files that only they refer to.
     fn discard(&self, discard: Discard) -> DriveFuture<()>;
-    /// Inserts and removes queue entries atomically and durably, even on a full drive.
+    /// Inserts and removes queue entries atomically and durably. A full drive accepts only
+    /// removals.
     ///
     /// # Errors
     ///

@@ -441,7 +441,10 @@ impl Drive for MemoryDrive {
 
     fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
         self.execute(move |state| {
-            state.check(Access::Write)?;
+            state.check(match write.insert.is_empty() {
+                true => Access::Write,
+                false => Access::WriteData,
+            })?;
             state.disk.write_queue(write)
         })
     }

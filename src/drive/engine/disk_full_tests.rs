@@ -9,9 +9,12 @@ use types::{DataLocation, RecordKind};
 
 use super::LocalDrive;
 use super::segment::{TARGET_SPARES, WritePurpose};
-use super::tests::{commit, identity, mark_committed, open_drive, put, runtime, sequences};
+use super::tests::{
+    commit, commit_with_entry, identity, mark_committed, open_drive, put, runtime, sequences,
+};
 use crate::api::{Commit, Drive, Error, MetaWrite, Status};
 use crate::files::{TestMount, format};
+use crate::queue_entry::QueueWrite;
 
 /// Mounts a file system of `size` and formats it as a drive.
 pub(super) fn formatted_mount(size: &str) -> Option<TestMount> {
@@ -89,6 +92,28 @@ pub(super) fn wait_until(message: &str, condition: impl Fn() -> bool) {
         assert!(Instant::now() < deadline, "{message}");
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+/// A heal scan would otherwise copy a backlog into the space that deletions need.
+#[test]
+fn full_drive_removes_queue_entries_but_inserts_none() {
+    let Some(disk) = formatted_mount("256m") else {
+        return;
+    };
+    runtime().block_on(async {
+        let (drive, _) = open_full_drive(&disk).await;
+        let insert = commit_with_entry(1).queued;
+        let remove = insert.iter().map(|entry| entry.id).collect();
+        let write = |insert, remove| {
+            drive.write_queue(QueueWrite {
+                fence: None,
+                insert,
+                remove,
+            })
+        };
+        assert_eq!(write(insert, Vec::new()).await, Err(Error::Full));
+        assert_eq!(write(Vec::new(), remove).await, Ok(()));
+    });
 }
 
 /// A full drive must accept metadata KV writes, even after deletions have used all of their space.

@@ -713,6 +713,11 @@ impl Drive for LocalDrive {
     }
 
     fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
+        if !write.insert.is_empty()
+            && let Err(error) = self.shared.health.check_data_write()
+        {
+            return ready_error(error);
+        }
         self.submit_write(|reply_tx| Job::WriteQueue(Box::new(write), reply_tx))
     }
 

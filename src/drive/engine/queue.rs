@@ -124,6 +124,9 @@ impl Job {
             (WritePurpose::Maintenance, Self::Commit(commit, _)) if is_object(commit) => {
                 FENCE_ENTRY_BYTES
             }
+            (WritePurpose::Maintenance, Self::WriteQueue(write, _)) if !write.insert.is_empty() => {
+                FENCE_ENTRY_BYTES
+            }
             (WritePurpose::Maintenance, _) => self.bytes(),
         }
     }

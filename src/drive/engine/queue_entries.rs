@@ -57,7 +57,7 @@ impl Committer {
         if let Some(fence) = write.fence {
             self.raise_fence(fence, space)?;
         }
-        if space < LogSpace::Low {
+        if space < LogSpace::Low || space == LogSpace::Low && !write.insert.is_empty() {
             return Err(Error::Full);
         }
         self.shared.root.raise_level(FormatLevel::DATA_SERVICES)?;

@@ -451,7 +451,7 @@ fn scan_pages_through_many_deletions() {
 }
 
 /// Builds a commit with a queue entry whose body is `telltale`.
-fn commit_with_entry(sequence: u64) -> Commit {
+pub(super) fn commit_with_entry(sequence: u64) -> Commit {
     let change = ChangeId {
         slot: Slot::new(SLOT),
         key_hash: 1,

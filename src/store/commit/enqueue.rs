@@ -247,7 +247,7 @@ impl ErasureSet {
     }
 
     /// Returns the entries that the drives in `sources` stored with an interrupted commit, unless
-    /// they are pending already.
+    /// they have just been delivered.
     ///
     /// # Errors
     ///
@@ -276,8 +276,11 @@ impl ErasureSet {
         let found = results.into_iter().flatten().flatten().flatten();
         let found: BTreeMap<_, _> = found.map(|entry| (entry.id, entry)).collect();
         let state = self.backlog.state.lock();
-        let is_known = |id| state.is_pending(id) || state.is_being_removed(self.number, id);
-        let unknown = found.iter().filter(|(id, _)| !is_known(id));
-        Ok(unknown.map(|(_, entry)| entry.clone()).collect())
+        // A pending entry is included, although that delivers it twice: it may be on too few drives
+        // to outlast this lease.
+        let undelivered = found
+            .iter()
+            .filter(|(id, _)| !state.is_being_removed(self.number, id));
+        Ok(undelivered.map(|(_, entry)| entry.clone()).collect())
     }
 }

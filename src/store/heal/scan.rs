@@ -35,6 +35,9 @@ const MAX_KEYS_PER_STEP: usize = 512;
 const HEAL_CONCURRENCY: usize = 16;
 /// How many keys that have only tombstones count as one key. They have no shards to read or write.
 const TOMBSTONES_PER_HEAL: usize = 16;
+/// How often a failed repair of the queue is repeated during a rebuild, which would otherwise need
+/// another scan.
+const QUEUE_REPAIR_RETRIES: usize = 3;
 
 /// The statistics of a heal scan or scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -132,15 +135,27 @@ impl SetProgress {
     /// Copies the pending queue entries to the drives that lack them. A rebuilding drive must not
     /// vote without them.
     async fn repair_queue(&mut self, set: &Arc<ErasureSet>, queue: &DurableQueue) {
-        let leases: Vec<Lease> = self.leases.iter().map(|(lease, _)| *lease).collect();
-        let report = queue.repair(set, &leases).await;
-        for (lease, raised) in &mut self.leases {
-            let slot = lease.fence.slot;
-            if !report.unfinished.contains(slot) {
-                *raised = raised.intersection(report.complete_drives);
-            } else if set.leaseholder.lease(slot) == Ok(*lease) {
-                *raised = DriveMask::NONE;
+        let is_current = |lease: &Lease| set.leaseholder.lease(lease.fence.slot) == Ok(*lease);
+        let drives = set.drives.iter().enumerate();
+        let rebuilding = drives.filter(|(_, drive)| drive.status() == Status::Rebuilding);
+        let rebuilding: DriveMask = rebuilding.map(|(drive_index, _)| drive_index).collect();
+        let mut leases: Vec<Lease> = self.leases.iter().map(|(lease, _)| *lease).collect();
+        leases.retain(is_current);
+        let mut report = queue.repair(set, &leases).await;
+        for _ in 0..QUEUE_REPAIR_RETRIES {
+            leases.retain(is_current);
+            let is_finished = report.unfinished == SlotMask::default()
+                && rebuilding.without(report.complete_drives).is_empty();
+            if rebuilding.is_empty() || is_finished {
+                break;
             }
+            report = queue.repair(set, &leases).await;
+        }
+        for (lease, raised) in self.leases.iter_mut().filter(|it| is_current(&it.0)) {
+            *raised = match report.unfinished.contains(lease.fence.slot) {
+                true => DriveMask::NONE,
+                false => raised.intersection(report.complete_drives),
+            };
         }
     }
 
@@ -277,11 +292,7 @@ impl HealScan {
             };
             let mut progress = match self.progress.take() {
                 Some(progress) => progress,
-                None => {
-                    let mut progress = self.start_set(&set).await;
-                    progress.repair_queue(&set, &self.queue).await;
-                    progress
-                }
+                None => self.start_set(&set).await,
             };
             if self.depth == HealDepth::Shards {
                 // A scrub takes days, during which leases move.
@@ -315,6 +326,7 @@ impl HealScan {
                 self.gapless &= slot.is_some();
             }
             if ended {
+                progress.repair_queue(&set, &self.queue).await;
                 self.finish_set(&set, &progress);
             } else {
                 self.progress = Some(progress);

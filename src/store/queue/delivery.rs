@@ -29,6 +29,8 @@ struct Delivery {
     entries: Vec<(QueueEntryId, PendingEntry)>,
     /// The outcomes so far, by index into `entries`.
     outcomes: Vec<Option<DeliveryOutcome>>,
+    /// Whether the consumer has been called.
+    is_started: bool,
 }
 
 impl DurableQueue {
@@ -61,6 +63,7 @@ impl DurableQueue {
                     target: *target,
                     consumer: Arc::clone(consumer),
                     outcomes: vec![None; entries.len()],
+                    is_started: false,
                     entries,
                 };
                 deliveries.push(delivery);
@@ -118,6 +121,7 @@ impl Delivery {
             true => Default::default(),
             false => Box::pin(self.queue.fetch_bodies(uncached)).await,
         };
+        self.forget_removed(&lost);
         let mut batch = Vec::with_capacity(self.entries.len());
         for ((id, entry), outcome) in self.entries.iter_mut().zip(&mut self.outcomes) {
             entry.body = entry.body.take().or_else(|| bodies.remove(id));
@@ -134,10 +138,25 @@ impl Delivery {
             }
         }
         if !batch.is_empty() {
+            self.is_started = true;
             let outcomes = self.consumer.deliver(&batch).await;
             let open = self.outcomes.iter_mut().filter(|it| it.is_none());
             open.zip(outcomes)
                 .for_each(|(it, outcome)| *it = Some(outcome));
+        }
+    }
+
+    /// Drops those of the `lost` entries that are from earlier leases. Their leaseholder removed them
+    /// after they were loaded here, or they were never acknowledged.
+    fn forget_removed(&mut self, lost: &BTreeSet<QueueEntryId>) {
+        for id in lost {
+            let mut state = self.queue.backlog.state.lock();
+            if !state.is_current(id.change.slot, id.change.seq.epoch) {
+                self.queue.remove_entry(&mut state, *id);
+                state.target(self.target).finish(id);
+                self.entries.retain(|(other, _)| other != id);
+                self.outcomes.pop();
+            }
         }
     }
 
@@ -170,7 +189,7 @@ impl Delivery {
         }
         let backlog = state.target(self.target);
         backlog.calls -= 1;
-        let changed = is_available.filter(|it| backlog.set_available(*it, now));
+        let changed = is_available.filter(|it| self.is_started && backlog.set_available(*it, now));
         (changed, to_log)
     }
 

@@ -21,7 +21,7 @@ const PAGE_LEN: usize = 4096;
 /// The number of bodies per request, so that a message of the largest ones stays below 4 MiB.
 pub(super) const BODIES_PER_REQUEST: usize = 32;
 /// How long a drive may take before the others are used without it.
-const DRIVE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const DRIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What the drives of a set report about one entry.
 #[derive(Clone, Copy, Default)]
@@ -64,8 +64,13 @@ impl QueueListing {
 }
 
 /// Raises the fences of `leases`, which must be in slot order, and lists the entries of their
-/// slots. Returns `None` without a read quorum.
-pub(super) async fn list_entries(set: &ErasureSet, mut leases: Vec<Lease>) -> Option<QueueListing> {
+/// slots. Once a read quorum is complete, waits at most `limit` for each further page. Returns
+/// `None` without a read quorum.
+pub(super) async fn list_entries(
+    set: &ErasureSet,
+    mut leases: Vec<Lease>,
+    limit: Duration,
+) -> Option<QueueListing> {
     let fences: Arc<[Fence]> = leases.iter().map(|lease| lease.fence).collect();
     let request = |drive_index: usize, start| {
         let page = set.drives.get(drive_index)?.scan_queue(QueueScan {
@@ -83,7 +88,7 @@ pub(super) async fn list_entries(set: &ErasureSet, mut leases: Vec<Lease>) -> Op
     let has_quorum = |listing: &QueueListing| listing.voters.len() >= set.standard.read_quorum();
     loop {
         let next = match has_quorum(&listing) {
-            true => timeout(DRIVE_TIMEOUT, pages.next()).await.ok().flatten(),
+            true => timeout(limit, pages.next()).await.ok().flatten(),
             false => pages.next().await,
         };
         let Some((drive_index, page)) = next else {
@@ -144,16 +149,17 @@ pub(super) async fn read_bodies(
     is_conclusive
 }
 
-/// Sends a write to some drives, and returns those that acknowledged it.
+/// Sends a write to some drives, and returns those that acknowledged it within `limit`.
 pub(super) async fn write_entries(
     set: &ErasureSet,
     drives: DriveMask,
     write: QueueWrite,
+    limit: Duration,
 ) -> DriveMask {
     let send = |drive_index: usize| {
         let written = set.drives.get(drive_index)?.write_queue(write.clone());
         Some(async move {
-            let written = timeout(DRIVE_TIMEOUT, written).await;
+            let written = timeout(limit, written).await;
             (written == Ok(Ok(()))).then_some(drive_index)
         })
     };

@@ -16,7 +16,7 @@ use types::Slot;
 use crate::commit::recovery::{WaitFor, recover_key_presuming};
 use crate::queue::DurableQueue;
 use crate::queue::drives::{
-    BODIES_PER_REQUEST, QueueListing, list_entries, read_bodies, write_entries,
+    BODIES_PER_REQUEST, DRIVE_TIMEOUT, QueueListing, list_entries, read_bodies, write_entries,
 };
 use crate::record::location::SlotMask;
 use crate::set::ErasureSet;
@@ -32,8 +32,10 @@ const LOAD_RETRY_DELAY: Duration = Duration::from_millis(800);
 const REMOVALS_PER_REQUEST: usize = 4096;
 /// How many slots are loaded or repaired concurrently.
 const SLOT_CONCURRENCY: usize = 16;
-/// How long a repair waits for the commits in flight, and how often it checks them.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a repair waits for a drive or for the commits in flight. A failed repair can cost a
+/// rebuild another heal scan.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
+/// How often a repair checks the commits in flight.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The result of [`DurableQueue::repair`].
@@ -78,7 +80,7 @@ impl DurableQueue {
                 remove: ids.to_vec(),
                 ..QueueWrite::default()
             };
-            drives = write_entries(set, drives, write).await;
+            drives = write_entries(set, drives, write, DRIVE_TIMEOUT).await;
         }
         // The next repair removes what remains. The return of an offline drive triggers one anyway.
         if (0..set.len()).any(|index| !drives.contains(index) && !set.is_offline(index)) {
@@ -95,7 +97,7 @@ impl DurableQueue {
         if count == 0 {
             return true;
         }
-        let Some(listing) = list_entries(set, leases).await else {
+        let Some(listing) = list_entries(set, leases, DRIVE_TIMEOUT).await else {
             return false;
         };
         self.load_listed(set, &listing).await;
@@ -161,7 +163,7 @@ impl DurableQueue {
         report.unfinished = leases.iter().map(|lease| lease.fence.slot).collect();
         report.empty = SlotMask::default();
         let lock = self.lock_set(set).await;
-        let Some(listing) = list_entries(set, leases).await else {
+        let Some(listing) = list_entries(set, leases, REPAIR_TIMEOUT).await else {
             return report;
         };
         self.load_listed(set, &listing).await;
@@ -202,7 +204,10 @@ impl DurableQueue {
                 }
             }
         };
-        timeout(COMMIT_TIMEOUT, decided).await.ok()?;
+        timeout(REPAIR_TIMEOUT, decided).await.ok()?;
+        // The wait also ends if the lease is released, but such a commit can still succeed.
+        let current = set.leaseholder.lease(lease.fence.slot).ok();
+        current.filter(|current| current.epoch == lease.epoch)?;
         let (mut incomplete, mut outgoing, mut lacking) = (Vec::new(), Vec::new(), DriveMask::NONE);
         for (id, copies) in listed() {
             if self.backlog.state.lock().is_pending(id) {
@@ -279,7 +284,13 @@ impl DurableQueue {
                     insert: Vec::new(),
                     remove: ids.to_vec(),
                 };
-                write_entries(source, DriveMask::all(source.len()), removal).await;
+                write_entries(
+                    source,
+                    DriveMask::all(source.len()),
+                    removal,
+                    REPAIR_TIMEOUT,
+                )
+                .await;
             }
         }
         Some(())
@@ -303,7 +314,7 @@ async fn copy_entries(
         insert: ids.into_iter().map(entry).collect::<Option<_>>()?,
         remove: Vec::new(),
     };
-    Some(write_entries(to, drives, write).await)
+    Some(write_entries(to, drives, write, REPAIR_TIMEOUT).await)
 }
 
 /// Completes or voids the record of an entry, with a recovery read of all online drives. Returns

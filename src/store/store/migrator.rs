@@ -174,12 +174,25 @@ impl<'a> Migrator<'a> {
             return;
         }
         empty_slots.clear();
+        leases.retain(|lease| self.continue_sequence(set, *lease).is_ok());
         // The second round confirms the moves of the first.
         for _ in 0..2 {
             let empty = self.store.queue.repair(set, &leases).await.empty;
             let finished = leases.extract_if(.., |lease| empty.contains(lease.fence.slot));
             empty_slots.extend(finished.map(|lease| (lease.fence.slot, lease.epoch)));
         }
+    }
+
+    /// Makes the slot's new pool issue higher sequence numbers than `source` has. The lease outlasts
+    /// the migration, and the entries of a deleted key must precede those of its next write.
+    fn continue_sequence(self, source: &ErasureSet, lease: Lease) -> Result<(), Error> {
+        let (slot, last) = (lease.fence.slot, source.leaseholder.last_seq(lease)?);
+        let pool = self.store.pools.slot_pool(slot).pool;
+        for target in self.store.sets.iter().filter(|set| set.pool == pool) {
+            let lease = target.leaseholder.lease(slot)?;
+            target.leaseholder.advance_past(lease, last);
+        }
+        Ok(())
     }
 
     /// Returns the migration of a record's key, if this process must move it out of `set`.

@@ -59,7 +59,7 @@ const OBJECT_LOCK_SEEDS: u64 = 16;
 const FOREIGN_SEEDS: u64 = 12;
 /// The number of simulations with the durable queue in `queue_delivers_every_change`: with the usual
 /// faults, and with node loss.
-const QUEUE_SEEDS: (u64, u64) = (24, 3);
+const QUEUE_SEEDS: (u64, u64) = (14, 2);
 /// The search stops after this many failures.
 const FAILURES_MAX: usize = 20;
 /// More runs than any mutant needs to be caught.

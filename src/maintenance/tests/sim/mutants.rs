@@ -82,9 +82,9 @@ pub(crate) const CAUGHT_BY_FOREIGN_VERSIONS: &[(Mutant, u64)] = &[
 /// Mutants that simulations with the durable queue catch, and a seed for each.
 pub(crate) const CAUGHT_BY_QUEUE: &[(Mutant, u64)] = &[
     (Mutant::Disabled(ProtocolRule::QueueDropNeedsProof), 0),
-    (Mutant::Disabled(ProtocolRule::QueueLoadsBeforeDelivery), 0),
+    (Mutant::Disabled(ProtocolRule::QueueLoadsBeforeDelivery), 5),
     (Mutant::Disabled(ProtocolRule::QueueFollowsRecord), 0),
-    (Mutant::Disabled(ProtocolRule::QueueMovesWithSlot), 0),
+    (Mutant::Disabled(ProtocolRule::QueueMovesWithSlot), 13),
 ];
 
 /// Likewise, for node loss simulations with the durable queue.

@@ -43,6 +43,9 @@ struct OverflowMarker {
     /// Cloned by each of those changes until its commit is decided.
     commits: Arc<()>,
     is_closed: bool,
+    /// Whether it was found on the drives. No change joins it, because it may already have been
+    /// reported.
+    is_loaded: bool,
 }
 
 /// The pause of a target that is unavailable.
@@ -111,9 +114,10 @@ impl TargetBacklog {
         }
     }
 
+    /// Adds an entry or marker. It has no body if it was found by a scan.
     pub(super) fn insert(&mut self, id: QueueEntryId, body: Option<Bytes>) {
         if id.is_overflow_marker {
-            self.markers.entry(id).or_default();
+            self.markers.entry(id).or_default().is_loaded |= body.is_none();
         } else if !self.entries.contains_key(&id) {
             let body = body.filter(|body| self.cached_bytes + body.len() <= CACHED_BYTES_MAX);
             self.cached_bytes += body.as_ref().map_or(0, Bytes::len);
@@ -269,7 +273,8 @@ impl TargetBacklog {
     /// Lets an open overflow marker of the slot stand for one more change. The marker is not
     /// reported while the result exists.
     pub(crate) fn join_marker(&self, slot: Slot) -> Option<Arc<()>> {
-        let (_, marker) = in_slot(&self.markers, slot).find(|(_, it)| !it.is_closed)?;
+        let (_, marker) =
+            in_slot(&self.markers, slot).find(|(_, it)| !it.is_closed && !it.is_loaded)?;
         Some(Arc::clone(&marker.commits))
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drive::{Fault, FormatLevel, MemoryDrive};
+use drive::{Drive, Fault, Fence, FormatLevel, MemoryDrive, QueueWrite};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use store::{
@@ -19,7 +19,7 @@ use types::{BucketId, Epoch};
 
 use crate::fixture::{
     Fixture, bucket, content, delete, delete_version, deployment, find, get, grant, key, put,
-    put_params, quiesce, try_put,
+    put_params, quiesce, slot_of, try_put,
 };
 use crate::format_level::ClusterAt;
 use crate::heal_scan::run_scan;
@@ -254,12 +254,15 @@ async fn entries_survive_a_power_cut_a_rebuild_and_the_loss_of_the_other_drives(
     let store = start(fixture.store(2), &[&target]);
     store.admit_drive(0, 0, Epoch::new(0, 3));
     run_scan(&store, HealDepth::Records).await;
-    assert_eq!(stored(&fixture), [3; 4]);
+    assert_eq!(wiped[0].queue_entries(), others[0].queue_entries());
     drop(store);
     set_fault(wiped, Fault::Rebuilding, false);
     set_fault(others, Fault::Offline, true);
     let _store = start(fixture.store(4), &[&target]);
-    assert_eq!(target.recover().await, expected);
+    // The deletion was not marked committed, so it was committed again with a second entry.
+    let mut received = target.recover().await;
+    received.dedup();
+    assert_eq!(received, expected);
 }
 
 #[tokio::test(start_paused = true)]
@@ -310,6 +313,83 @@ async fn interrupted_write_is_delivered_once_a_read_completes_it() {
     assert_eq!(get(&successor, "k").await.unwrap(), b"1");
     assert_eq!(target.take().await, ["Created k 1"]);
     assert_eq!(stored(&fixture), [0; 4]);
+}
+
+/// The client's retry finds nothing to delete, and is acknowledged without an entry of its own.
+#[tokio::test(start_paused = true)]
+async fn completed_deletion_takes_its_entry_to_a_write_quorum() {
+    let (fixture, target) = (Fixture::new(1, 2), Target::new("a", true));
+    let store = start(fixture.store(1), &[&target]);
+    put(&store, "k", b"1").await;
+    assert_eq!(target.take().await, ["Created k 1"]);
+    target.is_up.store(false, Ordering::Relaxed);
+    let (first, others) = fixture.drives.split_at(1);
+    set_fault(others, Fault::LateCommits, true);
+    let interrupted = timeout(Duration::from_millis(50), delete(&store, "k"));
+    interrupted.await.unwrap_err();
+    set_fault(others, Fault::Offline, true);
+    set_fault(others, Fault::LateCommits, false);
+    others[0].clear_fault(Fault::Offline);
+    let successor = start(fixture.store(2), &[&target]);
+    quiesce().await;
+    delete(&successor, "k").await.unwrap();
+    drop((store, successor));
+    set_fault(first, Fault::Offline, true);
+    set_fault(others, Fault::Offline, false);
+    let _store = start(fixture.store(3), &[&target]);
+    assert_eq!(target.recover().await, ["VersionDeleted k 1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn repair_keeps_the_entry_of_a_commit_that_outlasts_its_lease() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let store = start(fixture.store(1), &[&target]);
+    quiesce().await;
+    let (reached, late) = fixture.drives.split_at(2);
+    set_fault(late, Fault::LateCommits, true);
+    timeout(Duration::from_millis(50), put(&store, "k", b"1"))
+        .await
+        .unwrap_err();
+    let release_lease = async {
+        // By then, heal has stopped waiting for the key's lock, and the repair has begun.
+        sleep(Duration::from_secs(25)).await;
+        let (slot, epoch) = (slot_of("k"), Epoch::new(0, 2));
+        for drive in reached {
+            let fence = Some(Fence { slot, epoch });
+            drive
+                .write_queue(QueueWrite {
+                    fence,
+                    ..QueueWrite::default()
+                })
+                .await
+                .unwrap();
+        }
+        let other = (0..usize::MAX)
+            .map(|it| it.to_string())
+            .find(|it| slot_of(it) == slot);
+        delete(&store, &other.unwrap()).await.unwrap_err();
+    };
+    tokio::join!(run_scan(&store, HealDepth::Records), release_lease);
+    set_fault(late, Fault::LateCommits, false);
+    grant(&store, 3);
+    assert_eq!(target.recover().await, ["Created k 1"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn entry_that_the_previous_leaseholder_removed_is_not_reported_as_lost() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let store = start(fixture.store(1), &[&target]);
+    put(&store, "k", b"1").await;
+    let successor = start(fixture.store(2), &[&target]);
+    successor.queue().set_consumer(target.id, None);
+    assert_eq!(target.recover().await, ["Created k 1"]);
+    assert_eq!(target.stats(&successor).pending, 1);
+    successor
+        .queue()
+        .set_consumer(target.id, Some(Arc::clone(&target) as _));
+    assert_eq!(target.take().await, [""; 0]);
+    let stats = target.stats(&successor);
+    assert_eq!((stats.pending, stats.rejected, stats.failed), (0, 0, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -368,7 +448,10 @@ async fn overflow_is_counted_and_reported_even_by_the_next_leaseholder() {
     assert_eq!(stored(&fixture), [2; 4], "one entry and one marker");
     drop(store);
     target.overflows.store(0, Ordering::Relaxed);
-    let _store = start(fixture.store(2), &[&target]);
+    let store = start(fixture.store(2), &[&target]);
+    quiesce().await;
+    put(&store, "k", b"1").await;
+    assert_eq!(stored(&fixture), [3; 4], "no change joins a loaded marker");
     assert_eq!(target.recover().await, ["Created k 1"]);
     assert_eq!(target.overflows.load(Ordering::Relaxed), 1);
     assert_eq!(stored(&fixture), [0; 4]);
@@ -448,17 +531,34 @@ async fn pool_is_emptied_while_the_target_is_down() {
     let store = open(1, 0, None);
     let deleted = write_and_delete(&store).await;
     put(&store, "moved", b"1").await;
+    put(&store, "recreated", b"1").await;
     drop(store);
     let store = open(2, 1, Some(0));
     put(&store, "k", b"333").await;
+    delete(&store, "recreated").await.unwrap();
     store.migrator().run_pass(&|| true).await;
     let pass = store.migrator().run_pass(&|| true).await;
     assert_eq!(pass.finished_slots.len(), 1024);
-    assert_eq!((stored(&old), stored(&new)), (vec![0; 4], vec![5; 3]));
+    assert_eq!((stored(&old), stored(&new)), (vec![0; 4], vec![7; 3]));
+    store.set_slot_pools(&all_slots_in(1, None));
+    let written = put(&store, "recreated", b"22").await.seq;
+    let ids = new.drives[0].queue_entries().into_iter();
+    let ids = ids.filter(|id| id.change.slot == slot_of("recreated"));
+    assert_eq!(ids.filter(|id| id.change.seq < written).count(), 2);
     drop(store);
     set_fault(&old.drives, Fault::Offline, true);
     let _store = open(3, 1, None);
-    let expected = [&deleted[..], &["Created k 3", "Created moved 1"]].concat();
+    let recreated = [
+        "Created recreated 1",
+        "VersionDeleted recreated 1",
+        "Created recreated 2",
+    ];
+    let expected = [
+        &deleted[..],
+        &["Created k 3", "Created moved 1"],
+        &recreated,
+    ]
+    .concat();
     assert_eq!(target.recover().await, expected);
 }
 
