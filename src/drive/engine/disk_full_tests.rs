@@ -101,8 +101,11 @@ fn full_drive_removes_queue_entries_but_inserts_none() {
         return;
     };
     runtime().block_on(async {
+        let drive = open_drive(disk.path());
+        drive.commit(commit_with_entry(0)).await.unwrap();
+        drop(drive);
         let (drive, _) = open_full_drive(&disk).await;
-        let insert = commit_with_entry(1).queued;
+        let insert = commit_with_entry(0).queued;
         let remove = insert.iter().map(|entry| entry.id).collect();
         let write = |insert, remove| {
             drive.write_queue(QueueWrite {

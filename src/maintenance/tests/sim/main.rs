@@ -200,9 +200,8 @@ fn foreign_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
 
 fn queue_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     SimulationPlan {
-        mutant,
         queue: true,
-        ..SimulationPlan::new(seed)
+        ..plan_from_env(seed, mutant)
     }
 }
 

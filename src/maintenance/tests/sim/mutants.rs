@@ -83,7 +83,7 @@ pub(crate) const CAUGHT_BY_FOREIGN_VERSIONS: &[(Mutant, u64)] = &[
 pub(crate) const CAUGHT_BY_QUEUE: &[(Mutant, u64)] = &[
     (Mutant::Disabled(ProtocolRule::QueueDropNeedsProof), 0),
     (Mutant::Disabled(ProtocolRule::QueueLoadsBeforeDelivery), 5),
-    (Mutant::Disabled(ProtocolRule::QueueFollowsRecord), 0),
+    (Mutant::Disabled(ProtocolRule::QueueFollowsRecord), 3),
     (Mutant::Disabled(ProtocolRule::QueueMovesWithSlot), 13),
 ];
 
@@ -150,7 +150,9 @@ impl Mutant {
             self,
             Self::ReadWithoutFencing
                 | Self::Disabled(
-                    ProtocolRule::DecideAndCommitInOneLease | ProtocolRule::NoGapInHistory
+                    ProtocolRule::DecideAndCommitInOneLease
+                        | ProtocolRule::NoGapInHistory
+                        | ProtocolRule::QueueFollowsRecord
                 )
         )
     }
