@@ -31,18 +31,6 @@ const PAYLOADS_LEN_MAX: usize = 1 << 20;
 /// How long a recovery read waits for the entries of an interrupted commit.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The context of a change that no request caused.
-static NO_CONTEXT: EventContext = EventContext {
-    origin: ChangeOrigin::Client,
-    operation: String::new(),
-    principal: String::new(),
-    source_ip: String::new(),
-    host: String::new(),
-    request_id: String::new(),
-    user_agent: String::new(),
-    time: None,
-};
-
 /// The parts of a [`Change`] that its record does not show.
 #[derive(Clone, Copy)]
 pub(crate) struct ChangeSource<'a> {
@@ -78,7 +66,7 @@ pub(crate) struct CommitEntries {
 
 impl<'a> ChangeSource<'a> {
     fn context(self) -> Cow<'a, EventContext> {
-        let mut context = Cow::Borrowed(self.context.unwrap_or(&NO_CONTEXT));
+        let mut context = self.context.map(Cow::Borrowed).unwrap_or_default();
         match self.foreign {
             Some(ForeignOrigin::Replica) => context.to_mut().origin = ChangeOrigin::Replica,
             Some(ForeignOrigin::Import) => context.to_mut().origin = ChangeOrigin::Import,
