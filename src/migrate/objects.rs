@@ -321,14 +321,17 @@ impl Walk {
     }
 }
 
+/// The next key of a listing, and its share of the read-ahead.
+type ListedKey = (
+    Result<Option<Versions>, Error>,
+    Option<OwnedSemaphorePermit>,
+);
+
 /// A listing that is read ahead by a task of its own.
 struct Listing {
     head: Option<Versions>,
     /// Yields `Ok(None)` at the end, so that a failed task cannot be taken for it.
-    keys: mpsc::Receiver<(
-        Result<Option<Versions>, Error>,
-        Option<OwnedSemaphorePermit>,
-    )>,
+    keys: mpsc::Receiver<ListedKey>,
 }
 
 impl Listing {
