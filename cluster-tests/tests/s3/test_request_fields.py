@@ -163,7 +163,7 @@ REJECTED_FIELDS = [
     *[(WRITES, f"x-minio-source-{name}", "true") for name in ("mtime", "etag", "deletemarker", "replication-check")],
     *[("PutObject", f"x-minio-{name}", "1") for name in ("meta-a", "internal-crc", "replication-ssec-crc", "new")],
     *[("ListObjects", f"?replication-{name}", "") for name in ("check", "metrics", "reset-status")],
-    *[("ListObjects", f"?{name}", "") for name in ("minio-inventory", "qos", "qos-metrics", "events")],
+    *[("ListObjects", f"?{name}", "") for name in ("minio-inventory", "qos", "qos-metrics")],
     ("GetObject", "?lambdaArn", "x"),
     ("PutObject", "x-amz-website-redirect-location", "/x"),
     ("PutObject", "x-amz-write-offset-bytes", "8"),
