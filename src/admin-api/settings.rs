@@ -60,10 +60,31 @@ impl Section {
                 "invalid target name {target:?}: use only letters, digits, '-' and '_'"
             )));
         }
-        Ok(Self {
+        let section = Self {
             subsystem,
             // Case-insensitive, because environment variable names are all upper case.
             target: target.to_lowercase(),
+        };
+        match section.shadowed_key() {
+            Some(key) => Err(config_error(format!(
+                "invalid target name {target:?}: its variables would be mistaken for those of {key}"
+            ))),
+            None => Ok(section),
+        }
+    }
+
+    /// Returns a key whose variables clash with this notification target's. For example, `sasl` of
+    /// the target `password` has the same variable as the default target's secret `sasl_password`.
+    fn shadowed_key(&self) -> Option<&'static str> {
+        let is_own = |kind: &Kind| kind.subsystem() == self.subsystem.name;
+        let aliases = Kind::ALL.into_iter().find(is_own)?.variable_aliases();
+        let keys = self.subsystem.keys.iter().map(|key| key.name);
+        let mut names = keys.clone().chain(aliases.iter().copied());
+        let target = format!("{}_", self.target);
+        names.find(|name| {
+            let suffixes = keys.clone();
+            let mut suffixes = suffixes.filter_map(|key| name.strip_prefix(key)?.strip_prefix('_'));
+            suffixes.any(|suffix| target.starts_with(&format!("{suffix}_")))
         })
     }
 
@@ -431,6 +452,10 @@ mod tests {
     fn errors_name_the_invalid_part() {
         for (text, message) in [
             ("notify_mysql table=x", "unknown sub-system notify_mysql"),
+            (
+                "notify_redis:skip_verify tls=on",
+                "invalid target name \"skip_verify\": its variables would be mistaken for those of tls_skip_verify",
+            ),
             (
                 "scanner cycle=1m",
                 "unknown key cycle of sub-system scanner, which has speed",

@@ -27,10 +27,12 @@ mod name;
 mod notifier;
 mod record;
 mod settings;
+mod streams;
 
 pub use event::Occurrence;
 pub use listeners::{ListenRequest, Listeners, bucket_of_line};
 pub use name::TargetName;
 pub use notifier::{Notifier, find_subscriber};
 pub use notify_targets::{Kind, SettingError, SettingKey, Target};
-pub use settings::{OVERFLOW_KEY, TargetSettings};
+pub use settings::{LIMIT_KEY, OVERFLOW_KEY, TargetSettings};
+pub use streams::{StreamSlot, StreamSlots};

@@ -1,5 +1,6 @@
 //! The subscribers to this node's live events, such as `mc watch`.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
@@ -50,21 +51,35 @@ struct Listener {
 }
 
 impl Listener {
-    fn includes_bucket(&self, name: &str) -> bool {
-        self.request.bucket.as_ref().is_none_or(|own| own == name)
+    /// Returns its key in [`ByBucket`].
+    fn bucket(&self) -> &str {
+        self.request.bucket.as_deref().unwrap_or(ALL_BUCKETS)
     }
 
     fn selects(&self, occurrence: &Occurrence<'_>) -> bool {
-        self.includes_bucket(occurrence.bucket.0)
-            && self.request.filter.matches(occurrence.name, occurrence.key)
+        self.request.filter.matches(occurrence.name, occurrence.key)
     }
+}
+
+/// Listeners by bucket name, so that they do not slow down other buckets. No list is empty.
+type ByBucket = BTreeMap<String, Vec<Arc<Listener>>>;
+const ALL_BUCKETS: &str = "";
+
+fn of_bucket<'a>(
+    all: &'a ByBucket,
+    name: &str,
+) -> impl Iterator<Item = &'a Arc<Listener>> + use<'a> {
+    [all.get(name), all.get(ALL_BUCKETS)]
+        .into_iter()
+        .flatten()
+        .flatten()
 }
 
 /// The listeners of all nodes, each of which subscribes here too. Publishing never blocks.
 #[derive(Default)]
 pub struct Listeners {
-    all: RwLock<Vec<Arc<Listener>>>,
-    /// The length of `all`, so that requests take no lock while there is no listener.
+    all: RwLock<ByBucket>,
+    /// The number of listeners, so that requests take no lock while there is no listener.
     count: AtomicUsize,
     missed: AtomicU64,
 }
@@ -75,8 +90,13 @@ struct Registration(Arc<Listeners>, Arc<Listener>);
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut all = self.0.all.write();
-        all.retain(|listener| !Arc::ptr_eq(listener, &self.1));
-        self.0.count.store(all.len(), Relaxed);
+        if let Some(same_bucket) = all.get_mut(self.1.bucket()) {
+            same_bucket.retain(|listener| !Arc::ptr_eq(listener, &self.1));
+            if same_bucket.is_empty() {
+                all.remove(self.1.bucket());
+            }
+        }
+        self.0.count.fetch_sub(1, Relaxed);
     }
 }
 
@@ -90,8 +110,9 @@ impl Listeners {
             has_missed_events: AtomicBool::new(false),
         });
         let mut all = self.all.write();
-        all.push(Arc::clone(&listener));
-        self.count.store(all.len(), Relaxed);
+        let same_bucket = all.entry(listener.bucket().to_owned()).or_default();
+        same_bucket.push(Arc::clone(&listener));
+        self.count.fetch_add(1, Relaxed);
         let registration = Registration(Arc::clone(self), listener);
         let lines = stream::poll_fn(move |context| {
             let _registration = &registration;
@@ -111,7 +132,7 @@ impl Listeners {
     }
 
     pub(crate) fn includes_bucket(&self, name: &str) -> bool {
-        self.count() > 0 && self.all.read().iter().any(|it| it.includes_bucket(name))
+        self.count() > 0 && of_bucket(&self.all.read(), name).next().is_some()
     }
 
     /// Sends an event to the listeners that select it. Calls `render` only if there is one.
@@ -120,7 +141,8 @@ impl Listeners {
             return;
         }
         let mut line: Option<Bytes> = None;
-        for listener in self.all.read().iter().filter(|it| it.selects(occurrence)) {
+        let all = self.all.read();
+        for listener in of_bucket(&all, occurrence.bucket.0).filter(|it| it.selects(occurrence)) {
             let line = line.get_or_insert_with(|| render().into());
             if let Err(mpsc::error::TrySendError::Full(_)) = listener.lines.try_send(line.clone()) {
                 self.missed.fetch_add(1, Relaxed);

@@ -11,7 +11,7 @@ use cluster_state::{ClusterState, IndexKey, State};
 use crypto::EtagCipher;
 use futures_util::future::join_all;
 use notify_targets::Target;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use prost::Message;
 use rustls::ClientConfig;
 use s3_types::{ErrorCode, NotificationRule, S3Error};
@@ -19,7 +19,7 @@ use store::{
     Change, EventContext, NewEntry, QueueConsumer, QueueRules, Store, TargetId, TargetStats,
     WhenFull,
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use types::BucketId;
 
 use crate::delivery::{Counters, Courier};
@@ -28,9 +28,12 @@ use crate::listeners::Listeners;
 use crate::name::TargetName;
 use crate::record::Renderer;
 use crate::settings::{DEFAULT_LIMIT, TargetSettings};
+use crate::streams::StreamSlots;
 
 /// How long a status request waits for connection checks. They continue afterwards.
 const CHECK_WAIT: Duration = Duration::from_secs(2);
+/// How often a target is started again while one of its files cannot be read.
+const START_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A target in this node's settings.
 struct ConfiguredTarget {
@@ -63,6 +66,9 @@ pub struct Notifier {
     cluster_state: Arc<ClusterState>,
     renderer: Arc<Renderer>,
     listeners: Arc<Listeners>,
+    stream_slots: StreamSlots,
+    /// The number of calls of [`Self::configure`]. It is locked while targets are replaced.
+    generation: Mutex<u64>,
     targets: RwLock<BTreeMap<TargetId, ConfiguredTarget>>,
     /// The names of the targets that this process has seen in settings or rules.
     names: RwLock<BTreeMap<TargetId, TargetName>>,
@@ -80,6 +86,8 @@ impl Notifier {
                 etag_cipher: EtagCipher::new(cluster_state.keyring_root()),
             }),
             listeners: Arc::default(),
+            stream_slots: StreamSlots::default(),
+            generation: Mutex::default(),
             targets: RwLock::default(),
             names: RwLock::default(),
         })
@@ -95,16 +103,47 @@ impl Notifier {
         &self.listeners
     }
 
+    /// Returns the limits on the event streams of this node's clients.
+    pub fn stream_slots(&self) -> &StreamSlots {
+        &self.stream_slots
+    }
+
     /// Replaces the region and the targets. Targets with unchanged settings keep their connections.
     ///
     /// This does not wait for the network. An invalid target is logged, and its events wait.
     pub fn configure(
+        self: &Arc<Self>,
+        store: &Arc<Store>,
+        (region, all): (Option<&str>, &[TargetSettings]),
+        trust_store: impl Fn() -> ClientConfig + Send + 'static,
+    ) {
+        let mut generation = self.generation.lock();
+        *generation += 1;
+        *self.renderer.region.write() = region.unwrap_or_default().to_owned();
+        if self.replace_targets(store, all, &trust_store) {
+            return;
+        }
+        // A certificate file may be mounted late, or reach this node after the settings.
+        let (this, store, all) = (Arc::clone(self), Arc::clone(store), all.to_vec());
+        let own_generation = *generation;
+        tokio::spawn(async move {
+            loop {
+                sleep(START_RETRY_INTERVAL).await;
+                let current = this.generation.lock();
+                if *current != own_generation || this.replace_targets(&store, &all, &trust_store) {
+                    return;
+                }
+            }
+        });
+    }
+
+    /// Returns whether every target with valid settings has started.
+    fn replace_targets(
         &self,
         store: &Store,
-        (region, all): (Option<&str>, &[TargetSettings]),
+        all: &[TargetSettings],
         trust_store: &dyn Fn() -> ClientConfig,
-    ) {
-        *self.renderer.region.write() = region.unwrap_or_default().to_owned();
+    ) -> bool {
         let mut changed = Vec::new();
         for settings in all {
             let (id, targets) = (settings.name.queue_id(), self.targets.read());
@@ -113,8 +152,16 @@ impl Notifier {
                 continue;
             }
             let counters = old.map(|old| Arc::clone(&old.counters)).unwrap_or_default();
+            let old_error = old.and_then(|old| old.courier.clone().err());
             drop(targets);
-            changed.push((id, self.start_target(settings, counters, trust_store)));
+            let target = self.start_target(settings, counters, trust_store);
+            if let Err(error) = &target.courier
+                && old_error.as_ref() != Some(error)
+            {
+                let name = &settings.name;
+                tracing::error!(%name, error, "notification target is invalid; its events are queued until it is corrected");
+            }
+            changed.push((id, target));
         }
         for (id, target) in changed {
             let consumer = target.courier().cloned();
@@ -130,6 +177,8 @@ impl Notifier {
         for (id, _) in removed {
             store.queue().set_consumer(id, None);
         }
+        let has_failed = |it: &ConfiguredTarget| it.settings.config.is_ok() && it.courier.is_err();
+        !self.targets.read().values().any(has_failed)
     }
 
     fn start_target(
@@ -146,10 +195,6 @@ impl Notifier {
         };
         let courier = settings.config.clone();
         let courier = courier.and_then(|config| config.map(start).transpose());
-        if let Err(error) = &courier {
-            let name = &settings.name;
-            tracing::error!(%name, %error, "notification target is invalid; its events are queued until it is corrected");
-        }
         ConfiguredTarget {
             settings: settings.clone(),
             courier: courier.map_err(|error| error.to_string()),
@@ -245,7 +290,8 @@ impl Notifier {
         let targets = self.targets.read();
         let target = targets.get(&name.queue_id());
         let missing = || ("missing", Some("the target is not configured".to_owned()));
-        let (state, error) = target.map_or_else(missing, ConfiguredTarget::state);
+        let defined = target.filter(|it| it.settings.is_defined);
+        let (state, error) = defined.map_or_else(missing, ConfiguredTarget::state);
         let limit = target.map_or(DEFAULT_LIMIT, |it| it.settings.limit);
         let counters = target
             .map(|it| Arc::clone(&it.counters))

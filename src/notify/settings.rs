@@ -5,7 +5,8 @@ use store::{BacklogLimit, WhenFull};
 
 use crate::name::TargetName;
 
-const LIMIT_KEY: &str = "queue_limit";
+/// The setting for the length of the backlog.
+pub const LIMIT_KEY: &str = "queue_limit";
 
 /// The setting that every kind of target has in addition to its own.
 pub const OVERFLOW_KEY: SettingKey = SettingKey {
@@ -28,7 +29,9 @@ pub struct TargetSettings {
     pub name: TargetName,
     /// How to connect, or `None` if the target is disabled.
     pub config: Result<Option<TargetConfig>, SettingError>,
-    /// It also applies while the target is disabled.
+    /// `false` if only limits are set, as on a node that lacks the target's variables.
+    pub is_defined: bool,
+    /// It also applies while the target is disabled or undefined.
     pub(crate) limit: BacklogLimit,
 }
 
@@ -42,7 +45,9 @@ impl TargetSettings {
             Ok(limit) => (config, limit),
             Err(error) => (Err(error), DEFAULT_LIMIT),
         };
+        let defining_keys = ["enable", name.kind.endpoint_key()];
         Self {
+            is_defined: defining_keys.into_iter().any(|key| lookup(key).is_some()),
             name,
             config,
             limit,

@@ -5,13 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{Action, Resource};
+use auth::{Action, Identity, Resource};
 use bytes::Bytes;
 use futures_util::future::ready;
 use futures_util::stream::{self, StreamExt};
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use notify::{ListenRequest, Occurrence, bucket_of_line};
+use notify::{ListenRequest, Occurrence, StreamSlot, bucket_of_line};
 use s3_types::{ErrorCode, EventName, Op, S3Error};
 use store::StoredVersion;
 use tokio::sync::mpsc;
@@ -63,12 +63,20 @@ pub(crate) fn listen(
         Op::ListenBucketNotification(op) => req.bucket(&op.bucket).map(|_| &op.listen)?,
         _ => return Err(ErrorCode::InternalError.into()),
     };
-    let slot = Arc::clone(&handler.listener_slots).try_acquire_owned();
-    let slot = slot.map_err(|_| {
-        let message = "This node has too many open event streams. Close some, or use another node.";
-        S3Error::new(ErrorCode::SlowDown, message)
-    })?;
-    req.body_state.admission.hold(slot);
+    let user = match req.ctx.identity() {
+        // This keeps root apart from anonymous callers.
+        Identity::Root(_) => "*",
+        identity => identity.user().unwrap_or_default(),
+    };
+    let (permit, slot) = handler
+        .notifier
+        .stream_slots()
+        .acquire(user)
+        .ok_or_else(|| {
+            let message = "This node has too many recent event streams. Wait, or use another node.";
+            S3Error::new(ErrorCode::SlowDown, message)
+        })?;
+    req.body_state.admission.hold(permit);
     let keep_alive = match params.ping {
         Some(interval) => (interval, EMPTY_DOCUMENT),
         None => (KEEP_ALIVE_INTERVAL, " "),
@@ -82,6 +90,7 @@ pub(crate) fn listen(
         handler: Arc::clone(handler),
         req,
         has_all_buckets: op.bucket().is_none(),
+        _slot: slot,
     };
     // Proxies may hold back the headers until the body starts.
     let first = stream::once(ready(Bytes::from(keep_alive.1)));
@@ -103,6 +112,7 @@ struct EventStream {
     handler: Arc<S3Handler>,
     req: S3Request,
     has_all_buckets: bool,
+    _slot: StreamSlot,
 }
 
 impl EventStream {

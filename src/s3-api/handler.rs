@@ -28,9 +28,6 @@ pub(crate) const LARGE_ARCHIVE_BUDGET: usize = 256 << 20;
 /// The same for small archives. A slow upload of a large one does not delay them.
 const SMALL_ARCHIVE_BUDGET: usize = 128 << 20;
 
-/// Maximum number of open event streams on one node.
-const LISTENERS_MAX: usize = 256;
-
 /// Streams the selected events of all nodes as JSON lines, until the receiver is dropped or this
 /// node stops.
 pub type EventSubscriber = Box<dyn Fn(ListenRequest) -> mpsc::Receiver<Bytes> + Send + Sync>;
@@ -82,8 +79,6 @@ pub struct S3Handler {
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) subscribe: EventSubscriber,
-    /// One permit per open event stream.
-    pub(crate) listener_slots: Arc<Semaphore>,
     pub(crate) owner: Owner,
 }
 
@@ -108,7 +103,6 @@ impl S3Handler {
             quotas: config.quotas,
             notifier: config.notifier,
             subscribe: config.subscribe,
-            listener_slots: Arc::new(Semaphore::new(LISTENERS_MAX)),
             form_buffer_budget: Semaphore::new(FORM_BUFFER_BUDGET),
             large_archive_budget: Arc::new(Semaphore::new(LARGE_ARCHIVE_BUDGET)),
             small_archive_budget: Arc::new(Semaphore::new(SMALL_ARCHIVE_BUDGET)),

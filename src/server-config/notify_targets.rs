@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use notify::{Kind, OVERFLOW_KEY, TargetName, TargetSettings};
+use notify::{Kind, LIMIT_KEY, OVERFLOW_KEY, TargetName, TargetSettings};
 
 use crate::settings::PREFIXES;
 
@@ -49,7 +49,8 @@ pub(crate) fn read(environment: &Variables, stored: &Variables) -> Vec<TargetSet
     let mut targets: Vec<TargetSettings> = Vec::new();
     for kind in Kind::ALL {
         let ids = |variables| {
-            let names = ["enable", kind.endpoint_key()].map(|key| variable_name(kind, key));
+            let keys = ["enable", kind.endpoint_key(), LIMIT_KEY, OVERFLOW_KEY.name];
+            let names = keys.map(|key| variable_name(kind, key));
             names
                 .into_iter()
                 .flat_map(move |name| values(variables, &name))

@@ -31,6 +31,8 @@ use crate::node_admin_client::NodeAdminClient;
 
 /// Capacity of the queue to the client. Beyond it, the subscriptions lag and may drop events.
 const LINES_MAX: usize = 64;
+/// The same for bucket events. An item can be a peer's whole batch, and any user may listen.
+const LISTEN_LINES_MAX: usize = 1;
 /// How long a poll waits for an event before it returns an empty batch.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Approximate size limit of a poll response, in bytes.
@@ -262,7 +264,10 @@ pub fn stream_events(
     nodes: &BTreeMap<NodeId, String>,
     draining: &watch::Receiver<bool>,
 ) -> mpsc::Receiver<Bytes> {
-    let (sender, lines) = mpsc::channel(LINES_MAX);
+    let (sender, lines) = mpsc::channel(match filter {
+        StreamRequest::Listen(_) => LISTEN_LINES_MAX,
+        _ => LINES_MAX,
+    });
     let is_wanted = |address: &str| match filter {
         StreamRequest::Logs {
             node: Some(node), ..

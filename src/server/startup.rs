@@ -517,11 +517,10 @@ fn start_notifier(
     notifier
 }
 
-fn configure_notifier(notifier: &Notifier, store: &Store, config: &Config) {
+fn configure_notifier(notifier: &Arc<Notifier>, store: &Arc<Store>, config: &Config) {
     let settings = (config.region.as_deref(), &config.notify_targets[..]);
-    notifier.configure(store, settings, &|| {
-        client_config(&config.webhooks.ca_paths)
-    });
+    let ca_paths = config.webhooks.ca_paths.clone();
+    notifier.configure(store, settings, move || client_config(&ca_paths));
 }
 
 /// Marks new drives with the cluster's format level. The drive probes retry any that fail or hang.

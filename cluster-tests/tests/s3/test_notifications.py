@@ -32,6 +32,7 @@ from harness.lifecycle import PAST, put_rules, rule
 from harness.metrics import MetricsPage
 from harness.monitoring import StreamingCommand
 from harness.s3 import FUTURE, list_keys
+from harness.tls import install_certificate
 
 TOKEN = "a-token-of-a-webhook"
 EVERYTHING = (*CHANGES, "s3:ObjectAccessed:*", "s3:BucketRemoved:*")
@@ -261,6 +262,7 @@ def test_target_settings_are_checked_and_redacted(server, receiver, mc, new_targ
         ("must be reject or drop", f"endpoint={target.url}", "queue_overflow=block"),
     ]:
         mc.assert_fails(message, "admin", "config", "set", ALIAS, "notify_webhook:new", *settings)
+    mc.assert_fails("sasl_password", "admin", "config", "get", ALIAS, "notify_kafka:password_main")
     info = admin_request(server, "GET", "info")
     assert {receiver.arn, target.arn} <= set(info["sqsARN"])
     (listed,) = [kinds["webhook"] for kinds in info["services"]["notifications"]]
@@ -307,6 +309,27 @@ def test_full_backlog_rejects_writes_or_counts_dropped_events(server, mc, new_ta
     target.is_up = True
     wait_for_status(server, target.arn, backlog=0, sent=4)
     assert len(target.records(bucket)) == 4
+
+
+def test_limits_apply_on_a_node_without_the_variables_of_the_target(receiver):
+    with Server(variables=receiver.variables()) as server:
+        s3, bucket = subscribed_bucket(server, event_rule(receiver.arn))
+        server.stop()
+        server.variables = {}
+        server.start()
+        configure(client(server), receiver, "queue_limit=1", "queue_overflow=drop")
+        for key in "ab":
+            s3.put_object(Bucket=bucket, Key=key)
+        wait_for_status(server, receiver.arn.lower(), state="missing", backlog=1, dropped=1)
+
+
+def test_target_starts_once_its_certificate_exists(receiver, tmp_path):
+    files = {"client_cert": str(tmp_path / "public.crt"), "client_key": str(tmp_path / "private.key")}
+    with Server(variables=receiver.variables(endpoint=f"https://127.0.0.1:{free_port()}", **files)) as server:
+        wait_for_status(server, receiver.arn, state="invalid")
+        install_certificate(tmp_path, "client")
+        # Nothing listens at the endpoint, but the server now tries to connect.
+        wait_for_status(server, receiver.arn, state="offline")
 
 
 def test_backlog_survives_disabling_removal_and_a_crash_until_it_is_purged(server, mc, new_target):
@@ -372,6 +395,18 @@ def test_listeners_hold_no_request_slot_and_leave_nothing_behind(server, mc):
         s3.put_object(Bucket=bucket, Key="k")
         assert summarize([next(first), next(second)]) == [("Put", "k")] * 2
     mc("admin", "config", "reset", ALIAS, "api")
+    wait_for_listeners(server, 0)
+
+
+def test_user_cannot_pile_up_listeners_by_reconnecting(server):
+    user, _ = new_user(server, new_policy(server, statement("Allow", ["s3:ListenNotification"], "*")))
+    for _ in range(128):
+        with listen(server, "/", user=user, secret=SECRET):
+            pass
+    with pytest.raises(AssertionError, match="503"), listen(server, "/", user=user, secret=SECRET):
+        pass
+    with listen(server, "/"):
+        wait_for_listeners(server, 1)
     wait_for_listeners(server, 0)
 
 

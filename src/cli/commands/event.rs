@@ -151,6 +151,11 @@ struct Configuration {
 }
 
 impl Rule {
+    /// The server ignores the case of a target's ID.
+    fn has_target(&self, arn: &str) -> bool {
+        self.arn.eq_ignore_ascii_case(arn)
+    }
+
     fn parse(element: &Element) -> Option<Self> {
         let name = element.name.strip_suffix("Configuration")?;
         let (_, destination) = DESTINATIONS.into_iter().find(|(_, it)| *it == name)?;
@@ -234,7 +239,7 @@ impl Configuration {
                 "`{arn}` is not the ARN of a notification target; `admin info` lists them"
             ))
         })?;
-        let is_same = |rule: &Rule| rule.arn == arn && rule.has_filter(&filter);
+        let is_same = |rule: &Rule| rule.has_target(arn) && rule.has_filter(&filter);
         let is_new = !self.rules.iter().any(is_same);
         self.rules.extend(is_new.then(|| Rule {
             destination,
@@ -250,7 +255,7 @@ impl Configuration {
         let (before, filter) = (self.rules.len(), selection.to_filter());
         self.rules.retain(|rule| {
             let has_filter = selection.is_unset() || rule.has_filter(&filter);
-            arn.is_some_and(|arn| rule.arn != arn || !has_filter)
+            arn.is_some_and(|arn| !rule.has_target(arn) || !has_filter)
         });
         if arn.is_some() && self.rules.len() == before {
             let message = "no notification rule matches; use `event ls` to list them";
@@ -271,7 +276,8 @@ impl EventCommand {
         let mut config = Configuration::fetch(&client, &remote.bucket).await?;
         match self {
             Self::List { arn, .. } => {
-                let is_selected = |rule: &&Rule| arn.as_ref().is_none_or(|arn| rule.arn == *arn);
+                let is_selected =
+                    |rule: &&Rule| arn.as_ref().is_none_or(|arn| rule.has_target(arn));
                 let mut rules = config.rules.iter().filter(is_selected);
                 rules.try_for_each(|rule| rule.print(session))
             }

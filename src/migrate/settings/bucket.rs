@@ -288,7 +288,7 @@ fn parse_notification(body: &[u8], arns: &[String]) -> Result<Option<Entry>, S3E
         let queue = child_text(rule, "Queue");
         let Some(arn) = arns
             .iter()
-            .find(|arn| without_region(arn) == without_region(queue))
+            .find(|arn| without_region(arn).eq_ignore_ascii_case(&without_region(queue)))
         else {
             missing.insert(queue);
             continue;

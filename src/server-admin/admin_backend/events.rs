@@ -71,8 +71,10 @@ pub(super) async fn check_changed_targets(
     new: &Config,
     state: &State,
 ) -> Result<(), String> {
-    for name in old.notify_targets.iter().map(|it| &it.name) {
-        if !new.notify_targets.iter().any(|it| it.name == *name)
+    let defined = old.notify_targets.iter().filter(|it| it.is_defined);
+    for name in defined.map(|it| &it.name) {
+        let mut remaining = new.notify_targets.iter().filter(|it| it.is_defined);
+        if !remaining.any(|it| it.name == *name)
             && let Some(bucket) = find_subscriber(state, name)
         {
             return Err(format!(
