@@ -2,6 +2,7 @@
 
 pub(crate) mod dry_run;
 pub(crate) mod quota;
+pub(crate) mod remote_targets;
 
 use std::collections::BTreeMap;
 

@@ -68,6 +68,9 @@ pub trait Deployment:
     /// Returns the reason if this cannot be confirmed.
     fn sync_leaseholders(&self) -> AdminFuture<Result<(), String>>;
 
+    /// Returns this node's outgoing replication.
+    fn replicator(&self) -> &replication::Replicator;
+
     /// Returns the keys with a client write in progress or waiting.
     fn locked_keys(&self) -> AdminFuture<Vec<LockedKey>>;
 

@@ -93,7 +93,9 @@ pub fn map_propose_error(error: &ProposeError) -> S3Error {
             let message = "The pool does not exist, or no other pool can take its objects.";
             return S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message);
         }
-        CommandError::ObjectLockNeedsVersioning => {
+        CommandError::ObjectLockNeedsVersioning
+        | CommandError::ReplicationNeedsVersioning
+        | CommandError::TooManyRemoteTargets => {
             return S3Error::new(ErrorCode::InvalidBucketState, cause.to_string());
         }
         CommandError::FormatLevelTooLow => return S3Error::invalid_request(cause.to_string()),

@@ -448,6 +448,7 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
         }
         Op::Access(op) => op.handle(&ctx).await,
         Op::Links(op) => op.handle(&ctx).await,
+        Op::Replication(op) => op.handle(&ctx).await,
         Op::FaultMap(request) => request.handle(&ctx).await,
         Op::MetricsHistory(request) => request.handle(&ctx).await,
         Op::MasterKeys(op) => op.handle(&ctx).await,

@@ -4,22 +4,20 @@ use s3_types::{ErrorCode, S3Error};
 
 /// Path prefixes and their error messages.
 const UNSUPPORTED_ROUTES: &[(&str, &str)] = &[
-    ("list-remote-targets", REPLICATION_MESSAGE),
-    ("remove-remote-target", REPLICATION_MESSAGE),
-    ("replication/", REPLICATION_MESSAGE),
-    ("set-remote-target", REPLICATION_MESSAGE),
     ("site-replication/", REPLICATION_MESSAGE),
     ("speedtest/site", REPLICATION_MESSAGE),
     ("tier", "Tiering is not supported yet."),
 ];
-const REPLICATION_MESSAGE: &str = "Replication is not supported yet.";
+const REPLICATION_MESSAGE: &str = "Site replication is not supported. Use bucket replication.";
 
 // Messages for unsupported options of supported routes.
 pub(crate) const BATCH_JOB_MESSAGE: &str =
     "Only keyrotate batch jobs are supported; replicate and expire are not supported yet.";
 pub(crate) const BUCKET_SETTING_MESSAGE: &str = "This bucket setting is not supported yet.";
+pub(crate) const TARGET_OPTION_MESSAGE: &str =
+    "Synchronous replication and the proxying of reads to a remote target are not supported.";
 pub(crate) const TRACE_TYPE_MESSAGE: &str =
-    "Replication, tiering, expiry and FTP are not supported yet and cannot be traced.";
+    "Replication, tiering, expiry and FTP cannot be traced.";
 
 /// Returns a `NotImplemented` error with the given message.
 pub(crate) fn feature_error(reason: &'static str) -> S3Error {
@@ -51,7 +49,7 @@ mod tests {
     #[test]
     fn only_listed_routes_return_not_implemented() {
         for (path, code) in [
-            ("replication/diff", ErrorCode::NotImplemented),
+            ("site-replication/info", ErrorCode::NotImplemented),
             ("tier/COLD", ErrorCode::NotImplemented),
             ("generate-job", ErrorCode::XMinioAdminVersionMismatch),
             ("add-user", ErrorCode::MethodNotAllowed),

@@ -42,6 +42,7 @@ pub mod lifecycle;
 pub mod links;
 pub mod node_ca;
 pub mod pools;
+pub mod replication;
 pub mod service;
 pub mod speed_test;
 pub mod update;

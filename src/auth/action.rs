@@ -106,6 +106,9 @@ impl Action {
                 | Self::GetBucketQuota
                 | Self::ImportBucketMetadata
                 | Self::SetBucketQuota
+                | Self::GetBucketTarget
+                | Self::SetBucketTarget
+                | Self::ReplicationDiff
         )
     }
 
@@ -213,6 +216,10 @@ actions! {
         GetObjectVersionTagging
         /// Read a bucket's replication.
         GetReplicationConfiguration
+        /// Set or remove a bucket's replication rules.
+        PutReplicationConfiguration
+        /// Start a resync of a bucket's replication, or read its progress.
+        ResetBucketReplicationState
         /// List all buckets.
         ListAllMyBuckets
         /// List a bucket's objects.
@@ -313,6 +320,8 @@ actions! {
         ForceUnlock
         /// Read a bucket's quota.
         GetBucketQuota
+        /// List a bucket's remote targets.
+        GetBucketTarget
         /// Read a group's details.
         GetGroup
         /// Read a policy.
@@ -371,6 +380,10 @@ actions! {
         ServiceStop
         /// Set a bucket's quota.
         SetBucketQuota
+        /// Add, change or remove a bucket's remote target.
+        SetBucketTarget
+        /// List the versions that are not replicated yet.
+        ReplicationDiff
         /// Start a batch job, or a re-wrap.
         StartBatchJob
         /// Read drive status.

@@ -13,6 +13,7 @@ use types::{BucketId, Epoch, ObjectLockConfig};
 use crate::command::Command;
 use crate::command_error::CommandError;
 use crate::indexed_map::{IndexKey, IndexedMap, IndexedRecord, RecordGuard};
+use crate::replication::{Replication, ReplicationChange};
 use crate::shared::Shared;
 use crate::state::State;
 
@@ -45,6 +46,8 @@ pub enum BucketSetting {
     ObjectLock(ObjectLockConfig),
     /// The lifecycle rules.
     Lifecycle(Option<Rules>),
+    /// Changes the replication rules or remote targets.
+    Replication(ReplicationChange),
     /// The CORS rules.
     Cors(Option<Shared<Vec<CorsRule>>>),
     /// The public access block.
@@ -72,7 +75,7 @@ impl BucketSetting {
             | Self::PublicAccessBlock(_)
             | Self::Ownership(_)
             | Self::VersioningExclusions(_) => FormatLevel::OBJECT_LOCK,
-            Self::Notification(_) => FormatLevel::DATA_SERVICES,
+            Self::Notification(_) | Self::Replication(_) => FormatLevel::DATA_SERVICES,
         }
     }
 
@@ -81,6 +84,7 @@ impl BucketSetting {
         match self {
             Self::ObjectLock(_) => false,
             Self::Lifecycle(rules) => rules.is_none(),
+            Self::Replication(change) => change.is_exempt_from_limits(),
             Self::Cors(rules) => rules.is_none(),
             Self::PublicAccessBlock(block) => block.is_none(),
             Self::Ownership(ownership) => ownership.is_none(),
@@ -93,6 +97,12 @@ impl BucketSetting {
         match self {
             Self::ObjectLock(config) => bucket.object_lock = Some(*config),
             Self::Lifecycle(rules) => bucket.lifecycle.clone_from(rules),
+            Self::Replication(change) => {
+                let mut replication = bucket.replication.take().unwrap_or_default();
+                replication.make_mut().apply(change);
+                let is_empty = *replication == Replication::default();
+                bucket.replication = (!is_empty).then_some(replication);
+            }
             Self::Cors(rules) => bucket.cors.clone_from(rules),
             Self::Notification(rules) => bucket.notification.clone_from(rules),
             Self::PublicAccessBlock(block) => bucket.public_access_block = *block,
@@ -131,6 +141,9 @@ pub struct Bucket {
     /// The object ownership, which determines whether ACLs are rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ownership: Option<ObjectOwnership>,
+    /// The replication rules and remote targets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication: Option<Shared<Replication>>,
     /// The CORS rules, which replace the server-wide list of origins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cors: Option<Shared<Vec<CorsRule>>>,
@@ -181,6 +194,9 @@ impl Bucket {
 
     /// Fails if the settings contradict each other.
     fn check_consistent(&self) -> Result<(), CommandError> {
+        if let Some(replication) = &self.replication {
+            replication.check_consistent(self.versioning == Versioning::Enabled)?;
+        }
         let keeps_all_versions =
             self.versioning == Versioning::Enabled && self.versioning_exclusions.is_none();
         match self.object_lock.is_some() && !keeps_all_versions {
@@ -225,6 +241,7 @@ impl IndexedRecord for Bucket {
     fn index_keys(&self) -> BTreeSet<IndexKey> {
         let mut keys = BTreeSet::from([IndexKey::BucketId(self.id)]);
         keys.extend(self.deleting.then_some(IndexKey::Deleting));
+        keys.extend(self.replication.as_ref().map(|_| IndexKey::HasReplication));
         keys.extend(self.quota.map(|_| IndexKey::HasQuota));
         keys.extend(self.lifecycle.as_ref().map(|_| IndexKey::HasLifecycle));
         keys.extend(
@@ -288,6 +305,7 @@ impl State {
             policy: None,
             public_access_block: None,
             ownership: None,
+            replication: None,
             cors: None,
             encryption: None,
             bucket_key: None,

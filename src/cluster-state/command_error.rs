@@ -25,6 +25,14 @@ pub enum CommandError {
         "Object Lock requires versioning of all keys. Enable it first, without exclusions; it cannot be suspended afterwards."
     )]
     ObjectLockNeedsVersioning,
+    /// The bucket would have replication rules without enabled versioning.
+    #[error(
+        "Replication requires versioning. Enable it before you add rules, and remove the rules before you suspend it."
+    )]
+    ReplicationNeedsVersioning,
+    /// The bucket has the maximum number of remote targets.
+    #[error("A bucket can have at most 16 remote targets. Remove unused ones first.")]
+    TooManyRemoteTargets,
     /// An entry of an earlier build exceeded that build's limit for buckets.
     #[error(
         "The size limit for buckets, with their policies and tags, has been reached. Remove \

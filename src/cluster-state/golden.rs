@@ -178,6 +178,10 @@ fn commands_of_level_4_apply_without_losing_a_field() {
     }
     let rules = r#"{"notification":[{"filter":{"prefix":"p/","suffix":".jpg"}},{"id":""}]}"#;
     assert_preserves(&state.buckets["events"], rules);
+    let replication = r#"{"replication":{"rules":[{"rule":{"id":"a"},"since_ms":5}],"targets":[{"id":2,
+        "config":{"bucket":"copy"},"resync":{"id":"r","number":1,"before_ms":6},
+        "scan":{"repeats":true,"after":"k"}}]}}"#;
+    assert_preserves(&state.buckets["source"], replication);
 }
 
 /// Real chunks are too large for a golden file, so this spells out their keys and manifest.

@@ -30,6 +30,8 @@ pub enum IndexKey {
     HasLifecycle,
     /// A bucket with notification rules.
     HasNotification,
+    /// A bucket with remote targets.
+    HasReplication,
     /// The user who owns an access key; `None` is root.
     Owner(Option<String>),
     /// A group of a user.

@@ -64,6 +64,7 @@ mod proxy;
 mod raft;
 mod record_cipher;
 mod recovery;
+mod replication;
 mod request_handler;
 mod root;
 mod secret;
@@ -103,6 +104,9 @@ pub use pools::{MigrationStats, Pools, Transfer};
 pub use raft::SnapshotStats;
 pub use record_cipher::StateCipher;
 pub use recovery::{LocalRaftState, PeerRaftStatus, RecoveryCheckError, query_raft_status};
+pub use replication::{
+    ActiveRule, RemoteTarget, Replication, ReplicationChange, Resync, Scan, TargetConfig,
+};
 pub use root::RootVotes;
 pub use secret::{ClusterSecret, Share};
 pub use session_keys::SessionKeys;

@@ -10,9 +10,11 @@ use std::time::Duration;
 use cluster_state::{Bucket, ClusterState, IndexKey};
 use futures_util::future::BoxFuture;
 use lifecycle::{Clock, DayLength, Rules};
-use store::{ExpiryPage, ExpiryScan, LifecycleChange, LifecycleSource, ScanPosition, Store};
+use store::{
+    ExpiryPage, ExpiryScan, LifecycleChange, LifecycleSource, ObjectMetadata, ScanPosition, Store,
+};
 use tokio::time::{Instant, sleep};
-use types::BucketId;
+use types::{BucketId, RecordHeader};
 
 use crate::buckets::store_versioning;
 use crate::config::throttle;
@@ -32,17 +34,38 @@ const IDLE_DUTY_PERCENT: u32 = 50;
 /// Receives each change that this node makes for a rule, with the name of its bucket.
 pub type LifecycleAudit = Box<dyn Fn(&str, LifecycleChange<'_>) + Send + Sync>;
 
+/// Returns whether a version of a key may still be missing at a replication target.
+pub type IsUnreplicated = fn(&Bucket, &str, &RecordHeader, &ObjectMetadata) -> bool;
+
 /// Provides the store with the rules in this node's copy of the cluster state.
 struct ClusterLifecycle {
     cluster_state: Arc<ClusterState>,
     day: DayLength,
     audit: LifecycleAudit,
+    is_unreplicated: IsUnreplicated,
 }
 
 impl LifecycleSource for ClusterLifecycle {
     fn rules(&self, bucket: BucketId) -> Option<Rules> {
         let state = self.cluster_state.view();
         state.buckets.by_id(bucket)?.1.lifecycle.clone()
+    }
+
+    fn has_replication(&self, bucket: BucketId) -> bool {
+        let state = self.cluster_state.view();
+        let bucket = state.buckets.by_id(bucket);
+        bucket.is_some_and(|(_, bucket)| bucket.replication.is_some())
+    }
+
+    fn is_unreplicated(
+        &self,
+        (bucket, key): (BucketId, &str),
+        header: &RecordHeader,
+        metadata: &ObjectMetadata,
+    ) -> bool {
+        let state = self.cluster_state.view();
+        let bucket = state.buckets.by_id(bucket);
+        bucket.is_some_and(|(_, bucket)| (self.is_unreplicated)(bucket, key, header, metadata))
     }
 
     fn day(&self) -> DayLength {
@@ -86,11 +109,13 @@ impl LifecycleScanner {
         environment: Arc<dyn ClusterEnvironment>,
         day: DayLength,
         audit: LifecycleAudit,
+        is_unreplicated: IsUnreplicated,
     ) -> Self {
         let source: Arc<dyn LifecycleSource> = Arc::new(ClusterLifecycle {
             cluster_state: Arc::clone(&cluster_state),
             day,
             audit,
+            is_unreplicated,
         });
         store.expirer().set_source(&source);
         Self {

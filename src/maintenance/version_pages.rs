@@ -1,5 +1,6 @@
 //! Paginated iteration over a bucket's versions.
 
+use futures_util::future::BoxFuture;
 use store::{Error, ListRequest, ListedVersion, Store, VersionsRequest};
 use types::BucketId;
 
@@ -7,14 +8,14 @@ use types::BucketId;
 const PAGE_SIZE: usize = 1_000;
 
 /// A cursor over the pages of a version listing.
-pub(crate) struct VersionPages<'a> {
+pub struct VersionPages<'a> {
     store: &'a Store,
     next_request: Option<VersionsRequest>,
 }
 
 impl<'a> VersionPages<'a> {
     /// Lists the versions of all keys that start with `prefix`.
-    pub(crate) fn new(store: &'a Store, bucket: BucketId, prefix: &str) -> Self {
+    pub fn new(store: &'a Store, bucket: BucketId, prefix: &str) -> Self {
         let keys = ListRequest {
             bucket,
             prefix: prefix.to_owned(),
@@ -33,14 +34,29 @@ impl<'a> VersionPages<'a> {
     }
 
     /// Starts the listing after `key`.
-    pub(crate) fn start_after(&mut self, key: &str) {
+    pub fn start_after(&mut self, key: &str) {
         if let Some(request) = &mut self.next_request {
             request.keys.after = Some(key.to_owned());
         }
     }
 
+    /// Limits the pages to `size` versions.
+    pub fn set_page_size(&mut self, size: usize) {
+        if let Some(request) = &mut self.next_request {
+            request.keys.max_entries = size;
+        }
+    }
+
     /// Returns the next page, or `None` after the last.
-    pub(crate) async fn next_page(&mut self) -> Result<Option<Vec<ListedVersion>>, Error> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if a set lacks a read quorum, which ends the listing.
+    pub fn next_page(&mut self) -> BoxFuture<'_, Result<Option<Vec<ListedVersion>>, Error>> {
+        Box::pin(self.fetch_page())
+    }
+
+    async fn fetch_page(&mut self) -> Result<Option<Vec<ListedVersion>>, Error> {
         let Some(mut request) = self.next_request.take() else {
             return Ok(None);
         };

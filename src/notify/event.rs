@@ -58,6 +58,7 @@ impl<'a> Occurrence<'a> {
             (ChangeKind::LegalHoldChanged, _) => EventName::PutLegalHold,
             (ChangeKind::DeleteMarkerCreated, _) => EventName::DeleteMarkerCreated,
             (ChangeKind::VersionDeleted, _) => EventName::Delete,
+            (ChangeKind::ReplicationRequested(_), _) => return None,
         };
         Some(Self {
             key: change.key,

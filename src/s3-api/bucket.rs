@@ -4,6 +4,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod notification;
 pub(crate) mod object_lock;
 pub(crate) mod policy;
+pub(crate) mod replication;
 pub(crate) mod settings;
 
 use auth::{Action, Resource};
@@ -186,9 +187,12 @@ pub(crate) fn get_location(
     ))
 }
 
+/// Handles `GetBucketVersioning`. By the deployment ID, replication recognises Sarsen, and its
+/// own deployment, behind any address.
 pub(crate) fn get_versioning(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
     let document = iam::versioning_document(&req.bucket(&op.bucket)?);
-    Ok(S3Response::xml(StatusCode::OK, document))
+    let response = S3Response::xml(StatusCode::OK, document);
+    Ok(response.with_header_str("x-sarsen-deployment-id", &req.state.deployment))
 }
 
 pub(crate) async fn put_versioning(

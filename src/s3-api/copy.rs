@@ -24,6 +24,7 @@ use crate::object::{
     ReadStarter, check_preconditions, foreign, new_metadata, preconditions, store_versioning,
     with_version,
 };
+use crate::replication_status::{initial_status, with_status};
 use crate::request::S3Request;
 use crate::request::authorization::authorize_copied_tags;
 use crate::response::{ObjectBytes, S3Response};
@@ -274,7 +275,8 @@ pub(crate) async fn object(
     let document = s3_types::copy_object_result(etag, modified, checksum.as_ref());
     let response = sse::add_headers(copy_response(document, source.version), sse_mode);
     let expiration = expiration_of(handler, (&bucket, &op.key), extent.1, &tags, modified);
-    let response = with_expiration(response, expiration);
+    let status = initial_status(req, (&bucket, &op.key), &tags);
+    let response = with_status(with_expiration(response, expiration), status);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     Ok(with_version(response, versioned, written.version))
 }

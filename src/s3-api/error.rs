@@ -55,9 +55,10 @@ pub(crate) fn map_propose_error(error: &cluster_state::ProposeError) -> S3Error 
         ProposeError::Rejected(full @ (CommandError::BucketsFull | CommandError::Limit(_))) => {
             S3Error::new(ErrorCode::TooManyBuckets, full.to_string())
         }
-        ProposeError::Rejected(cause @ CommandError::ObjectLockNeedsVersioning) => {
-            S3Error::new(ErrorCode::InvalidBucketState, cause.to_string())
-        }
+        ProposeError::Rejected(
+            cause @ (CommandError::ObjectLockNeedsVersioning
+            | CommandError::ReplicationNeedsVersioning),
+        ) => S3Error::new(ErrorCode::InvalidBucketState, cause.to_string()),
         ProposeError::Rejected(cause @ CommandError::FormatLevelTooLow) => {
             S3Error::invalid_request(cause.to_string())
         }

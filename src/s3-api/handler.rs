@@ -10,6 +10,7 @@ use crypto::EtagCipher;
 use iam::Iam;
 use kms::Keyring;
 use notify::{ListenRequest, Notifier};
+use replication::Replicator;
 use s3_types::{Domains, ErrorCode, Owner, S3Error};
 use store::{Store, Upload};
 use tokio::sync::{Semaphore, mpsc};
@@ -38,6 +39,8 @@ pub struct S3HandlerConfig {
     pub store: Arc<Store>,
     /// The cluster state, which holds buckets and their configuration.
     pub cluster_state: Arc<ClusterState>,
+    /// Checks remote targets, and reports their status.
+    pub replicator: Arc<Replicator>,
     /// Authenticates and authorizes requests.
     pub iam: Arc<Iam>,
     /// The region that signatures must use; `None` accepts any.
@@ -63,6 +66,7 @@ pub struct S3Handler {
     pub(crate) store: Arc<Store>,
     pub(crate) cluster_state: Arc<ClusterState>,
     pub(crate) keyring: Arc<Keyring>,
+    pub(crate) replicator: Arc<Replicator>,
     pub(crate) etag_cipher: EtagCipher,
     pub(crate) upload_ids: UploadIds,
     pub(crate) encryption: Option<s3_types::Encryption>,
@@ -95,6 +99,7 @@ impl S3Handler {
             store: config.store,
             cluster_state: config.cluster_state,
             keyring: config.keyring,
+            replicator: config.replicator,
             encryption: config.encryption,
             region: config.region,
             domains: config.domains,

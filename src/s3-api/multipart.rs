@@ -24,6 +24,7 @@ use crate::object::lock::check_new_lock;
 use crate::object::{
     check_preconditions, foreign, new_metadata, preconditions, store_versioning, with_version,
 };
+use crate::replication_status::{initial_status, with_status};
 use crate::request::authorization::look_up;
 use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::S3Response;
@@ -317,8 +318,8 @@ pub(crate) async fn complete(
         .upload_ids
         .parse(object.0, object.1.as_str(), &op.upload_id)?;
     let (id, mut attempts) = (presented.seq, 0);
-    let mut sse_mode;
-    let mut expiration = None;
+    let (mut sse_mode, mut expiration, mut status);
+    (expiration, status) = (None, None);
     let written = loop {
         attempts += 1;
         let found = match load_with_parts(handler, bucket.id(), &op.key, id).await {
@@ -346,6 +347,7 @@ pub(crate) async fn complete(
         let (size, tags) = (sizes.sum(), &upload.metadata.tags);
         handler.quotas.check_completion(&bucket, size)?;
         expiration = expiration_of(handler, (&bucket, &op.key), size, tags, now);
+        status = initial_status(&req, (&bucket, &op.key), tags);
         let foreign = foreign::completed_version(handler, (object, sse_mode), &req, &upload)?;
         let complete = CompleteParams {
             versioning: store_versioning(&bucket, &op.key),
@@ -369,6 +371,7 @@ pub(crate) async fn complete(
     written.etag = sse::decrypt_etag(handler, (bucket.id(), op.key.as_str()), written.etag);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     let response = with_expiration(complete_response(op, url, &written, versioned), expiration);
+    let response = with_status(response, status);
     Ok(sse::add_headers(response, sse_mode.as_ref()))
 }
 

@@ -33,6 +33,7 @@ use crate::events::publish_read;
 use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::S3Handler;
 use crate::metadata::from_stored_checksum;
+use crate::replication_status::{initial_status, status_of, with_status};
 use crate::request::body::RequestBody;
 use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::{ObjectBytes, S3Response};
@@ -203,6 +204,7 @@ pub(crate) async fn write(
     let response = sse::add_headers(with_expiration(response, expiration), sse_mode);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     let response = with_version(response, versioned, written.version);
+    let response = with_status(response, initial_status(req, (&bucket, &op.key), &tags));
     Ok((with_checksums(response, &written.checksums), etag))
 }
 
@@ -494,9 +496,8 @@ fn add_object_headers(
     let target = (&op.bucket, &op.key, op.version);
     response = lock::add_headers(response, req, target, &plan.found);
     response = with_expiration(response, plan.expiration.clone());
-    if header.is_replica() {
-        response = response.with_header(foreign::REPLICATION_STATUS, "REPLICA");
-    }
+    let bucket = req.state.buckets.get(op.bucket.as_str());
+    response = with_status(response, status_of(bucket, &op.key, &plan.found));
     if !metadata.tags.is_empty() {
         response =
             response.with_header_str("x-amz-tagging-count", &metadata.tags.len().to_string());

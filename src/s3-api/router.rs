@@ -214,6 +214,19 @@ impl S3Handler {
             Op::ListenBucketNotification(_) | Op::ListenNotification(_) => {
                 events::listen(self, &op, req)
             }
+            Op::GetBucketReplication(op) => bucket::replication::get(&op, &req),
+            Op::PutBucketReplication(op) => bucket::replication::put(self, op, req).await,
+            Op::DeleteBucketReplication(op) => bucket::replication::delete(self, &op, &req).await,
+            Op::CheckBucketReplication(op) => bucket::replication::check(self, &op, &req).await,
+            Op::GetBucketReplicationMetrics(op) => {
+                bucket::replication::metrics(self, &op, &req).await
+            }
+            Op::ResetBucketReplication(op) => {
+                bucket::replication::start_resync(self, op, &req).await
+            }
+            Op::GetBucketReplicationResyncStatus(op) => {
+                bucket::replication::resync_status(&op, &req)
+            }
             Op::GetBucketCors(op) => settings::get_cors(&op, &req),
             Op::PutBucketCors(op) => settings::put_cors(self, op, req).await,
             Op::DeleteBucketCors(op) => {

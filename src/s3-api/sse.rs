@@ -6,6 +6,7 @@
 mod body;
 mod decrypt;
 mod plaintext;
+pub(crate) mod replication;
 
 use auth::Action;
 use cluster_state::Bucket;

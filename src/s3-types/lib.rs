@@ -77,6 +77,7 @@ pub use object_lock::{
     legal_hold, legal_hold_headers, legal_hold_name, object_lock_configuration, parse_legal_hold,
     parse_object_lock, parse_retention, retention, retention_headers,
 };
+pub use op::Resync;
 pub use op::{
     AbortMultipartUpload, Attribute, BucketTarget, CompleteMultipartUpload, CopyObject,
     CreateBucket, CreateMultipartUpload, DeleteObject, Encoding, GetAbsentConfiguration,
@@ -111,4 +112,5 @@ pub use xml::{
     parse_versioning, part_list, policy_status, tagging, upload_list, version_list,
     versioning_configuration, versioning_configuration_with_exclusions,
 };
+pub use xml::{ReplicationRule, parse_replication, replication_configuration};
 pub use xml::{expiration_header, lifecycle_configuration, parse_lifecycle, rule_id_header};

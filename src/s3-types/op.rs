@@ -106,6 +106,20 @@ ops! {
     bucket PutBucketNotificationConfiguration(BucketTarget),
     /// `GET /bucket?events`: streams the bucket's events.
     bucket ListenBucketNotification(ListenToBucket),
+    /// `GET /bucket?replication`.
+    bucket GetBucketReplication(BucketTarget),
+    /// `PUT /bucket?replication`; the body is read by `parse_replication`.
+    bucket PutBucketReplication(BucketTarget),
+    /// `DELETE /bucket?replication`.
+    bucket DeleteBucketReplication(BucketTarget),
+    /// `GET /bucket?replication-check`, an extension of MinIO.
+    bucket CheckBucketReplication(BucketTarget),
+    /// `GET /bucket?replication-metrics=2`, an extension of MinIO.
+    bucket GetBucketReplicationMetrics(BucketTarget),
+    /// `PUT /bucket?replication-reset`, an extension of MinIO.
+    bucket ResetBucketReplication(Resync),
+    /// `GET /bucket?replication-reset-status`, an extension of MinIO.
+    bucket GetBucketReplicationResyncStatus(Resync),
     /// `GET /bucket?cors`.
     bucket GetBucketCors(BucketTarget),
     /// `PUT /bucket?cors`; the body is read by `parse_cors`.
@@ -234,6 +248,19 @@ pub struct NotImplemented {
 pub struct BucketTarget {
     /// The bucket.
     pub bucket: BucketName,
+}
+
+/// The parameters of the operations that start a resync and report its progress.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Resync {
+    /// The source bucket.
+    pub bucket: BucketName,
+    /// The ARN of the remote target. Empty for all targets, or for the only one.
+    pub arn: String,
+    /// The name that the client chose for the resync, if any.
+    pub id: String,
+    /// The minimum age of the versions to compare.
+    pub older_than: std::time::Duration,
 }
 
 /// The target of an object operation without further parameters.

@@ -13,8 +13,6 @@ pub enum UnsetConfiguration {
     Accelerate,
     /// `?logging`.
     Logging,
-    /// `?replication`.
-    Replication,
     /// `?requestPayment`.
     RequestPayment,
     /// `?website`.
@@ -36,7 +34,6 @@ impl UnsetConfiguration {
                 document.text("Payer", "BucketOwner");
                 Ok(document.finish())
             }
-            Self::Replication => Err(ErrorCode::ReplicationConfigurationNotFoundError),
             Self::Website => Err(ErrorCode::NoSuchWebsiteConfiguration),
         }
     }

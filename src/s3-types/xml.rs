@@ -11,6 +11,7 @@ mod list;
 mod metadata;
 mod multipart;
 mod read;
+mod replication;
 mod sts;
 mod tagging;
 mod versions;
@@ -35,6 +36,7 @@ pub use multipart::{
     complete_result, initiate_result, parse_complete, part_list, upload_list,
 };
 pub use read::Element;
+pub use replication::{ReplicationRule, parse_replication, replication_configuration};
 pub use sts::{GrantType, NewSession, assume_role_result};
 pub use tagging::{parse_tagging, tagging};
 pub use versions::{ListedVersion, VersionKind, version_list};

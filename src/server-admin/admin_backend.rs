@@ -291,6 +291,10 @@ impl Deployment for ClusterAdmin {
         })
     }
 
+    fn replicator(&self) -> &replication::Replicator {
+        &self.node.replicator
+    }
+
     fn locked_keys(&self) -> AdminFuture<Vec<LockedKey>> {
         let mut locked = vec![(self.node.topology.node_id, self.node.locked_keys())];
         let admin_client = self.node.admin_client.clone();

@@ -31,6 +31,7 @@ impl RpcHandler<Request> for NodeAdminService {
 }
 
 /// Executes a request on this node. An error is a one-line message.
+#[expect(clippy::too_many_lines, reason = "one match arm per request")]
 async fn execute(
     node: &LocalNode,
     updater: &Updater,
@@ -87,6 +88,9 @@ async fn execute(
         }),
         Request::ListSessions(pb::SessionsRequest { after, only }) => {
             Response::ListSessions(to_document(&node.sessions(&after, only.as_deref()))?)
+        }
+        Request::GetReplicationReport(pb::ReplicationReportRequest { bucket }) => {
+            Response::GetReplicationReport(to_document(&node.replicator.report(Some(&bucket)))?)
         }
         Request::GetKeyConfig(_) => Response::GetKeyConfig(pb::KeyConfigResponse {
             config_id: node.keyring.source().config_id(),

@@ -118,6 +118,8 @@ pub struct Config {
     pub maintenance: MaintenanceConfig,
     /// The length of a day in lifecycle rules.
     pub lifecycle_day: DayLength,
+    /// How many changes this node queues for one remote target.
+    pub replication_queue_limit: u64,
     /// Limits on the cluster state, for changes made through this node.
     pub state_limits: cluster_state::Limits,
     /// The external identity providers.
@@ -250,6 +252,7 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
         trust: trust::read(settings)?,
         maintenance: maintenance_config(settings)?,
         lifecycle_day: lifecycle_day(settings, dev)?,
+        replication_queue_limit: replication_queue_limit(settings)?,
         state_limits: state_limits(settings)?,
         identity: identity::read(settings, certs_dir, &mut warnings)?,
         webhooks: webhooks::read(settings, certs_dir)?,
@@ -395,6 +398,14 @@ fn lifecycle_day(settings: &Settings<'_>, dev: bool) -> Result<DayLength, Error>
         None => Ok(DayLength::default()),
         Some(setting) if dev => setting.parse_with(parser, "a duration from 1s to 24h"),
         Some(setting) => Err(setting.error("allowed only with SARSEN_DEV=on")),
+    }
+}
+
+fn replication_queue_limit(settings: &Settings<'_>) -> Result<u64, Error> {
+    let parser = |text: &str| text.parse().ok().filter(|limit| *limit > 0);
+    match settings.value("REPLICATION_QUEUE_LIMIT") {
+        None => Ok(100_000),
+        Some(setting) => setting.parse_with(parser, "a positive number"),
     }
 }
 

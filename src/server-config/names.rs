@@ -103,6 +103,7 @@ const NAMES: &[(&str, Support)] = &[
     ("PUBLIC_IPS", Warned),
     ("REGION", Supported),
     ("REGION_NAME", Supported),
+    ("REPLICATION_QUEUE_LIMIT", Supported),
     ("ROOTDRIVE_THRESHOLD_SIZE", Warned),
     ("ROOT_PASSWORD", Supported),
     ("ROOT_PASSWORD_FILE", Supported),

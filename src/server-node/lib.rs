@@ -29,6 +29,7 @@ pub mod node_admin_client;
 pub mod rebalance;
 pub mod rebuild;
 pub mod reloadable;
+pub mod replicator;
 pub mod root_credential;
 pub mod s3_service;
 pub mod status_log;

@@ -73,6 +73,8 @@ pub struct LocalNode {
     pub iam: Arc<Iam>,
     /// The master keys for server-side encryption.
     pub keyring: Arc<Keyring>,
+    /// The outgoing bucket replication.
+    pub replicator: Arc<replication::Replicator>,
     /// Whether every upload needs the default master key.
     pub encrypts_by_default: bool,
     /// The progress of heal scans and scrubs.
@@ -515,6 +517,7 @@ impl MonitoredNode for LocalNode {
             gossip_rejected: members.map_or(0, Membership::rejected_messages),
             snapshots: self.cluster_state.snapshot_stats(),
             certificate_expiry_s: self.certificate_expiry_s(),
+            replication: self.replicator.report(None).targets,
             heal: self.heal_metrics(&peers),
             lifecycle: self.store.counters().lifecycle(),
             queue: self.store.queue().stats(),

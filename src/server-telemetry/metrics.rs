@@ -12,6 +12,7 @@ mod peers;
 mod process;
 mod queue;
 mod render;
+mod replication;
 mod snapshot;
 mod state_usage;
 mod usage;

@@ -292,6 +292,7 @@ mod tests {
                 snapshots: cluster_state::SnapshotStats::default(),
                 certificate_expiry_s: None,
                 heal,
+                replication: Vec::new(),
                 lifecycle: store::LifecycleStats::default(),
                 queue: Vec::new(),
                 audit: Vec::new(),

@@ -129,6 +129,7 @@ impl Updater {
             cluster_state: Arc::clone(&node.cluster_state),
             iam: Arc::new(iam::Iam::new(Arc::clone(&node.cluster_state), None)),
             keyring: Arc::clone(&node.keyring),
+            replicator: Arc::clone(&node.replicator),
             // An outage of the key server must not look like a bad release.
             encryption: self
                 .config

@@ -17,6 +17,7 @@ use kms::Keyring;
 use maintenance::{LifecycleScanner, Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
 use membership::NodeDriveStatus;
 use notify::Notifier;
+use replication::{ReplicationRules, Version};
 use s3_api::Quotas;
 use s3_types::Domains;
 use server_admin::admin_backend::ClusterAdmin;
@@ -49,6 +50,7 @@ use server_node::local_node::LocalNode;
 use server_node::maintenance_context::ClusterConditions;
 use server_node::node_admin_client::NodeAdminClient;
 use server_node::reloadable::{Reloadable, effective_config};
+use server_node::replicator::new_replicator;
 use server_node::s3_service::{S3Service, default_request_slots};
 use server_node::streaming::EventSources;
 use server_node::{ca_rotation, fault_tolerance, rebalance, rebuild, root_credential, status_log};
@@ -222,11 +224,11 @@ async fn run(
     let rate: MaintenanceConfigWatch = rate_rx.into();
     let sources = event_sources(&config, &started, notifier, log_buffer, auth_failures)?;
     let telemetry = (&*metrics, &sources.sinks);
-    let background =
+    let mut background =
         BackgroundTasks::start(&config, &rate, telemetry, &mut started, keyring, control);
     let (drain, draining) = watch::channel(false);
     let (events, port) = ((draining, sources), (listening, ports.certificates.clone()));
-    let node = build_node(&config, &started, &background, events, port, control);
+    let node = build_node(&config, &started, &mut background, events, port, control);
     let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
     let updater = Updater::spawn(&config, &node, process);
     ports
@@ -359,7 +361,7 @@ fn tls_acceptor(
 fn build_node(
     config: &Config,
     started: &StartedNode,
-    background: &BackgroundTasks,
+    background: &mut BackgroundTasks,
     (draining, sources): (watch::Receiver<bool>, Arc<EventSources>),
     (listening, certificates): (Vec<SocketAddr>, Option<Arc<Certificates>>),
     control: &Arc<ServiceControl>,
@@ -374,8 +376,17 @@ fn build_node(
         let iam = Arc::clone(&iam);
         tokio::spawn(async move { iam.run_pause_detector().await });
     }
+    let admin_client = started.cluster_handle.as_ref().map(NodeAdminClient::new);
+    let replicator = new_replicator(
+        (&started.cluster_state, &started.store, &background.keyring),
+        admin_client.clone(),
+        &sources.node_info.node,
+        &config.webhooks.ca_paths,
+    );
+    background.tasks.spawn(Arc::clone(&replicator).run());
     let node = Arc::new(LocalNode {
         iam,
+        replicator,
         draining,
         listening,
         certificates,
@@ -393,7 +404,7 @@ fn build_node(
         samples: Default::default(),
         heal_jobs: HealJobs::new(&started.cluster_state, &started.store),
         sources,
-        admin_client: started.cluster_handle.as_ref().map(NodeAdminClient::new),
+        admin_client,
     });
     if let Some(cluster_handle) = &started.cluster_handle {
         cluster_handle
@@ -486,7 +497,7 @@ async fn start_node(
         None => start_single_node(config).await?,
     };
     let notifier = start_notifier(config, &started, listening);
-    let rules = queue_rules(&notifier);
+    let rules = queue_rules(config, &started, &notifier);
     started.store.queue().set_rules(rules);
     store_format_level(&started).await;
     let keyring = open_keyring(config, &started).await;
@@ -495,8 +506,13 @@ async fn start_node(
 }
 
 /// Returns the rules that select the entries of the durable queue.
-fn queue_rules(notifier: &Arc<Notifier>) -> Vec<Arc<dyn QueueRules>> {
-    vec![Arc::<Notifier>::clone(notifier)]
+fn queue_rules(
+    config: &Config,
+    started: &StartedNode,
+    notifier: &Arc<Notifier>,
+) -> Vec<Arc<dyn QueueRules>> {
+    let replication = ReplicationRules::new(&started.cluster_state, config.replication_queue_limit);
+    vec![Arc::<Notifier>::clone(notifier), Arc::new(replication)]
 }
 
 /// Creates the notifier with its targets, so that their limits apply to the first write.
@@ -578,6 +594,7 @@ fn build_service(
                 cluster_state: Arc::clone(&node.cluster_state),
                 iam: Arc::clone(&node.iam),
                 keyring: Arc::clone(&node.keyring),
+                replicator: Arc::clone(&node.replicator),
                 encryption: config.keys.default_encryption.clone(),
                 region: config.region.clone(),
                 domains: Domains::new(config.domains.iter().map(String::as_str)),
@@ -772,6 +789,9 @@ fn start_maintenance(
         Arc::<ClusterConditions>::clone(&conditions),
         config.lifecycle_day,
         Box::new(move |bucket, change| sinks.audit.record_expiry(bucket, change)),
+        |bucket, key, header, metadata| {
+            Version::new(bucket, key, header, metadata).is_unreplicated()
+        },
     );
     tasks.spawn(started.store.queue().run());
     tasks.spawn(scanner.run());

@@ -86,6 +86,19 @@ impl ErasureSet {
             let tags_of = |index| tags.get(&index).map_or(&[][..], Vec::as_slice);
             actions = evaluation.due_actions(key, headers, tags_of);
         }
+        if let Some(source) = self.replicating_source(loc) {
+            let (object, mut allowed) = ((loc.record_key.bucket(), key), Vec::new());
+            for action in actions {
+                let header = headers.get(action.index).ok_or(Error::Damaged)?;
+                let is_replicated = |it| !source.is_unreplicated(object, header, &it);
+                if action.kind == ActionKind::AddDeleteMarker
+                    || load(action.index).await?.is_some_and(is_replicated)
+                {
+                    allowed.push(action);
+                }
+            }
+            actions = allowed;
+        }
         if self.lock_config(loc).is_none() {
             return Ok(actions);
         }

@@ -113,6 +113,7 @@ pub use protocol::write::{
 pub use record::metadata::{
     Checksum, ChecksumForm, ChecksumKind, ChecksumRequirement, Extent, ObjectMetadata,
 };
+pub use record::receipt::{Receipt, ReceiptState};
 pub use set::SetConfig;
 pub use set::bucket_state::{BucketStateSource, ClusterClock};
 pub use set::lifecycle_source::{LifecycleChange, LifecycleSource};

@@ -18,6 +18,7 @@ use crate::protocol::queue::{ChangeKind, EventContext};
 use crate::protocol::write::MetadataUpdate;
 use crate::record::location::{KeyLocation, UploadLocation};
 use crate::record::metadata::ObjectMetadata;
+use crate::record::receipt::ReceiptState;
 use crate::set::{DriveResponses, ErasureSet};
 use crate::shards::inline::KeyRef;
 
@@ -49,7 +50,8 @@ impl ErasureSet {
         } = recovered;
         let header = history.current().map(|current| current.header);
         let header = header.ok_or_else(|| not_found_error(version))?;
-        if header.kind == RecordKind::DeleteMarker {
+        if header.kind == RecordKind::DeleteMarker && !matches!(update, MetadataUpdate::Receipt(_))
+        {
             return Err(Error::DeleteMarker {
                 version: header.version,
                 modified: header.modified,
@@ -137,7 +139,12 @@ fn entry_source<'a>(
             (ChangeKind::RetentionChanged, Some(foreign.origin))
         }
         MetadataUpdate::Foreign(foreign) => (ChangeKind::LegalHoldChanged, Some(foreign.origin)),
-        MetadataUpdate::Envelope { .. } => return EntrySource::Nothing,
+        MetadataUpdate::Receipt(receipt) if receipt.state == ReceiptState::Requested => {
+            (ChangeKind::ReplicationRequested(receipt.target), None)
+        }
+        MetadataUpdate::Envelope { .. } | MetadataUpdate::Receipt(_) => {
+            return EntrySource::Nothing;
+        }
     };
     EntrySource::Change(ChangeSource {
         kind,

@@ -3,6 +3,7 @@
 pub(crate) mod data_ids;
 pub(crate) mod location;
 pub(crate) mod metadata;
+pub(crate) mod receipt;
 pub(crate) mod version_mac;
 
 use std::sync::Arc;

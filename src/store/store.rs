@@ -10,6 +10,7 @@ pub(crate) mod healer;
 pub(crate) mod migrator;
 pub(crate) mod multipart;
 pub(crate) mod queue;
+mod receipts;
 mod routing;
 
 use std::collections::BTreeMap;

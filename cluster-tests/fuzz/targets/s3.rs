@@ -174,6 +174,13 @@ fn check_notification(input: &[u8]) -> Option<()> {
     Some(())
 }
 
+fn check_replication(input: &[u8]) -> Option<()> {
+    let rules = s3_types::parse_replication(input).ok()?;
+    let document = s3_types::replication_configuration(&rules);
+    assert_eq!(s3_types::parse_replication(document.as_bytes()), Ok(rules));
+    Some(())
+}
+
 fn check_encryption(input: &[u8]) -> Option<()> {
     let encryption = s3_types::parse_encryption(input).ok()?;
     let text = s3_types::encryption_configuration(&encryption);
@@ -210,6 +217,7 @@ pub(super) fn xml(input: &[u8]) -> Option<()> {
         })
         .or_else(|| check_encryption(input))
         .or_else(|| check_object_lock(input))
+        .or_else(|| check_replication(input))
         .or_else(|| check_lifecycle(input))
         .or_else(|| check_notification(input))
         .or_else(|| s3_types::parse_versioning(input).ok().map(drop))

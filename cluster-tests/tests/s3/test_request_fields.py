@@ -162,7 +162,6 @@ REJECTED_FIELDS = [
     ("PutObject", "x-amz-checksum-new", "AA=="),
     *[(WRITES, f"x-minio-source-{name}", "true") for name in ("mtime", "etag", "deletemarker", "replication-check")],
     *[("PutObject", f"x-minio-{name}", "1") for name in ("meta-a", "internal-crc", "replication-ssec-crc", "new")],
-    *[("ListObjects", f"?replication-{name}", "") for name in ("check", "metrics", "reset-status")],
     *[("ListObjects", f"?{name}", "") for name in ("minio-inventory", "qos", "qos-metrics")],
     ("GetObject", "?lambdaArn", "x"),
     ("PutObject", "x-amz-website-redirect-location", "/x"),

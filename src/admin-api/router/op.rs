@@ -9,6 +9,7 @@ use kms::Keyring;
 use s3_types::{ErrorCode, Query, S3Error};
 use types::BucketName;
 
+use crate::buckets::remote_targets::ReplicationOp;
 use crate::cluster::damage::DamageRequest;
 use crate::cluster::fault_map::FaultMapRequest;
 use crate::cluster::heal::HealOp;
@@ -76,6 +77,7 @@ pub(crate) enum Op {
     ListLdapKeys(String, KeyTypes),
     Access(AccessOp),
     Links(LinkOp),
+    Replication(ReplicationOp),
     FaultMap(FaultMapRequest),
     MetricsHistory(HistoryRequest),
     MasterKeys(KmsOp),
@@ -200,6 +202,9 @@ impl Op {
             ("GET", "node-ca/status") => return Ok(Some(Self::NodeCaStatus)),
             _ => {}
         }
+        if let Some(op) = ReplicationOp::parse(method, path, query)? {
+            return Ok(Some(Self::Replication(op)));
+        }
         let keys = KmsOp::parse(method, path, query).map(Self::MasterKeys);
         let jobs = JobOp::parse(method, path, query).map(Self::Jobs);
         Ok(ClusterOp::parse(method, path, query)?
@@ -271,6 +276,7 @@ impl Op {
     pub(crate) fn resource(&self, keyring: &Keyring) -> Resource {
         match self {
             Self::MasterKeys(op) => op.resource(keyring),
+            Self::Replication(op) => Resource::Bucket(op.bucket.clone()),
             Self::Cluster(task) => task.bucket().map_or(Resource::Service, Resource::Bucket),
             _ => Resource::Service,
         }
@@ -322,6 +328,7 @@ impl Op {
             Self::Access(AccessOp::ListBucketAccess(_)) => &[Action::ListUsers],
             Self::Access(_) => &[Action::GetUser],
             Self::Links(op) => op.required_actions(),
+            Self::Replication(op) => op.required_actions(),
             Self::FaultMap(_) => &[Action::ServerInfo],
             Self::MetricsHistory(_) => &[Action::ServerInfo, Action::Prometheus],
             Self::MasterKeys(op) => op.actions,
@@ -342,7 +349,7 @@ impl Op {
                 | Self::Cluster(ClusterOp::BackgroundHealStatus)
                 | Self::Cluster(ClusterOp::DryRunLifecycle(..))
                 | Self::Cluster(ClusterOp::Heal(HealOp::Status(_)))
-        )
+        ) || matches!(self, Self::Replication(op) if op.is_read_only_post())
     }
 
     /// Returns whether every authenticated caller may send the request, whatever policies deny.

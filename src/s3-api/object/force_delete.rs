@@ -40,6 +40,16 @@ pub(crate) async fn empty_bucket(
     let resource = Resource::Bucket(bucket.clone());
     req.ctx
         .authorize(&req.state, Action::ForceDeleteBucket, resource)?;
+    let replication = req.bucket(bucket)?.replication.unwrap_or_default();
+    if replication
+        .rules
+        .iter()
+        .any(|it| it.rule.enabled && it.rule.deletes)
+    {
+        let message = "Emptying the bucket would also delete its replicas. Remove its rules first, \
+                       with `sarsen replicate rm --all --force`.";
+        return Err(S3Error::new(ErrorCode::InvalidBucketState, message));
+    }
     remove_all(handler, bucket, Scope::Prefix(""), req).await
 }
 

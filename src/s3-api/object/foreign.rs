@@ -2,7 +2,6 @@
 //! 0066).
 
 use auth::Action;
-use http::header::HeaderName;
 use http::{HeaderMap, StatusCode};
 use s3_types::{
     CopyObject, DeleteObject, ErrorCode, ForeignRequest, NewObject, PutObject, S3Error,
@@ -21,9 +20,6 @@ use crate::request::authorization::{VersionTarget, check_version_not_denied, loo
 use crate::request::body::RequestBody;
 use crate::response::S3Response;
 use crate::sse::{self, ObjectRef, SseMode};
-
-pub(crate) const REPLICATION_STATUS: HeaderName =
-    HeaderName::from_static("x-amz-replication-status");
 
 /// Answers MinIO's question whether it may send a delete marker. It may at any time, because the
 /// order of arrival does not matter.

@@ -38,6 +38,15 @@ pub(crate) fn required_action(op: &Op) -> Option<Action> {
         Op::PutBucketNotificationConfiguration(_) => Action::PutBucketNotification,
         Op::ListenBucketNotification(_) => Action::ListenBucketNotification,
         Op::ListenNotification(_) => Action::ListenNotification,
+        Op::GetBucketReplication(_)
+        | Op::CheckBucketReplication(_)
+        | Op::GetBucketReplicationMetrics(_) => Action::GetReplicationConfiguration,
+        Op::PutBucketReplication(_) | Op::DeleteBucketReplication(_) => {
+            Action::PutReplicationConfiguration
+        }
+        Op::ResetBucketReplication(_) | Op::GetBucketReplicationResyncStatus(_) => {
+            Action::ResetBucketReplicationState
+        }
         Op::GetBucketCors(_) => Action::GetBucketCORS,
         Op::PutBucketCors(_) | Op::DeleteBucketCors(_) => Action::PutBucketCORS,
         Op::GetPublicAccessBlock(_) => Action::GetBucketPublicAccessBlock,
@@ -123,7 +132,6 @@ fn unset_config_action(kind: UnsetConfiguration) -> Action {
     match kind {
         UnsetConfiguration::Accelerate => Action::GetAccelerateConfiguration,
         UnsetConfiguration::Logging => Action::GetBucketLogging,
-        UnsetConfiguration::Replication => Action::GetReplicationConfiguration,
         UnsetConfiguration::RequestPayment => Action::GetBucketRequestPayment,
         UnsetConfiguration::Website => Action::GetBucketWebsite,
     }

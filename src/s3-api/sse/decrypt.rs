@@ -27,6 +27,15 @@ struct DecryptingReader {
 
 /// Returns the plaintext of a range as a stream.
 pub(crate) fn decrypt_range(found: StoredVersion, range: ByteRange, key: &DataKey) -> ObjectBytes {
+    decrypt_shared(Arc::new(found), range, key)
+}
+
+/// Like [`decrypt_range`], for a version of which several ranges are read.
+pub(super) fn decrypt_shared(
+    found: Arc<StoredVersion>,
+    range: ByteRange,
+    key: &DataKey,
+) -> ObjectBytes {
     let runs: Vec<EncryptedPart> = found
         .metadata
         .extents
@@ -36,7 +45,6 @@ pub(crate) fn decrypt_range(found: StoredVersion, range: ByteRange, key: &DataKe
     if let Some(pieces) = decrypt_inline(&found, &runs, range, key) {
         return stream::iter(pieces).map(Ok).boxed();
     }
-    let found = Arc::new(found);
     let ciphertext = Arc::clone(&found)
         .stream_with(ciphertext_range(&runs, range), Verification::ByCaller)
         .boxed();

@@ -8,7 +8,7 @@ use crate::notification::{Listen, ListenToBucket};
 use crate::object_lock::{BUCKET_LOCK_ENABLED, flag_header};
 use crate::op::{
     BucketTarget, CreateBucket, Encoding, GetAbsentConfiguration, ListMultipartUploads,
-    ListObjectVersions, ListObjects, ListObjectsV2, ListScope, NotImplemented, Op,
+    ListObjectVersions, ListObjects, ListObjectsV2, ListScope, NotImplemented, Op, Resync,
 };
 use crate::parse::RequestHead;
 use crate::query::{Query, parse_version};
@@ -97,6 +97,17 @@ pub(super) fn bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op
             let listen = Listen::parse(head.query)?;
             Op::ListenBucketNotification(ListenToBucket { bucket, listen })
         }
+        (&Method::GET, "replication") => Op::GetBucketReplication(target),
+        (&Method::PUT, "replication") => Op::PutBucketReplication(target),
+        (&Method::DELETE, "replication") => Op::DeleteBucketReplication(target),
+        (&Method::GET, "replication-check") => Op::CheckBucketReplication(target),
+        (&Method::GET, "replication-metrics") => Op::GetBucketReplicationMetrics(target),
+        (&Method::PUT, "replication-reset") => {
+            Op::ResetBucketReplication(resync(head.query, bucket)?)
+        }
+        (&Method::GET, "replication-reset-status") => {
+            Op::GetBucketReplicationResyncStatus(resync(head.query, bucket)?)
+        }
         (&Method::GET, "cors") => Op::GetBucketCors(target),
         (&Method::PUT, "cors") => Op::PutBucketCors(target),
         (&Method::DELETE, "cors") => Op::DeleteBucketCors(target),
@@ -152,7 +163,6 @@ fn unset_config(selector: &str) -> Option<UnsetConfiguration> {
     Some(match selector {
         "accelerate" => UnsetConfiguration::Accelerate,
         "logging" => UnsetConfiguration::Logging,
-        "replication" => UnsetConfiguration::Replication,
         "requestPayment" => UnsetConfiguration::RequestPayment,
         "website" => UnsetConfiguration::Website,
         _ => return None,
@@ -218,7 +228,6 @@ fn unimplemented_names(selector: &str) -> [&'static str; 3] {
             "PutBucketMetricsConfiguration",
             "DeleteBucketMetricsConfiguration",
         ],
-        "replication" => ["", "PutBucketReplication", "DeleteBucketReplication"],
         "requestPayment" => ["", "PutBucketRequestPayment", ""],
         "session" => ["CreateSession", "", ""],
         "website" => ["", "PutBucketWebsite", ""],
@@ -232,13 +241,28 @@ fn unimplemented_minio_names(selector: &str) -> [&'static str; 3] {
         "minio-inventory" => unimplemented_names("inventory"),
         "qos" => ["GetBucketQOS", "PutBucketQOS", ""],
         "qos-metrics" => ["GetBucketQOSMetrics", "", ""],
-        "replication-check" => ["CheckBucketReplication", "", ""],
-        "replication-metrics" => ["GetBucketReplicationMetrics", "", ""],
-        "replication-reset" => ["", "ResetBucketReplication", ""],
         "replication-reset-cancel" => ["", "CancelBucketReplicationResync", ""],
-        "replication-reset-status" => ["GetBucketReplicationResyncStatus", "", ""],
         _ => ["", "", ""],
     }
+}
+
+fn resync(query: &Query, bucket: BucketName) -> Result<Resync, S3Error> {
+    const ID_LEN_MAX: usize = 64;
+    let (id, age) = (query.value_or_empty("reset-id"), query.value("older-than"));
+    if id.len() > ID_LEN_MAX {
+        let message = "The ID of a resync can have at most 64 bytes.";
+        return Err(S3Error::invalid_argument("reset-id", &id, message));
+    }
+    let age = age.filter(|age| !age.is_empty()).unwrap_or("0s");
+    let older_than = types::parse_duration(age).ok_or_else(|| {
+        S3Error::invalid_argument("older-than", age, "Expected a duration, such as 24h.")
+    })?;
+    Ok(Resync {
+        bucket,
+        arn: query.value_or_empty("arn"),
+        id,
+        older_than,
+    })
 }
 
 fn list_objects(query: &Query, bucket: BucketName) -> Result<Op, S3Error> {

@@ -14,7 +14,7 @@ use crate::health::SetHealth;
 use crate::metrics::page::{ListFormat, Page, Version, sample};
 use crate::metrics::process::ProcessStats;
 use crate::metrics::snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, Section};
-use crate::metrics::{bucket_requests, host, queue, v1};
+use crate::metrics::{bucket_requests, host, queue, replication, v1};
 
 /// Renders the response of a metrics endpoint.
 pub(crate) fn render(section: Section, metrics: &Metrics, snapshot: &MetricsSnapshot) -> String {
@@ -49,6 +49,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
         Section::V3(None) => {}
         Section::V3(Some(selection)) if selection.is_per_bucket() => {
             bucket_requests::write(page, &metrics.buckets, selection.bucket);
+            replication::write(page, &snapshot.replication, selection.bucket);
         }
         Section::V1 | Section::V3(Some(_)) => {
             for section in [Section::Cluster, Section::Node, Section::Resource] {
@@ -83,6 +84,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             queue::write(page, &snapshot.queue);
             drives(page, snapshot);
             object_lock(page, snapshot);
+            replication::write(page, &snapshot.replication, None);
             upload_memory(page, snapshot.upload_memory);
             for collector in metrics.console.collectors() {
                 page.collect(collector);
@@ -95,6 +97,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
                 usage.write_per_bucket(page);
             }
             bucket_requests::write(page, &metrics.buckets, None);
+            replication::write(page, &snapshot.replication, None);
         }
         Section::Resource => {
             drives(page, snapshot);

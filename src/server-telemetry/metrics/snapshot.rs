@@ -95,6 +95,8 @@ pub struct MetricsSnapshot {
     pub snapshots: cluster_state::SnapshotStats,
     /// The earliest certificate expiry, in seconds since the Unix epoch.
     pub certificate_expiry_s: Option<u64>,
+    /// This node's counters for each remote target.
+    pub replication: Vec<replication::TargetReport>,
     /// Heal statistics.
     pub heal: HealSnapshot,
     /// What lifecycle rules have done on this node.

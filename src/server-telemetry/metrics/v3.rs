@@ -24,7 +24,7 @@ const GROUPS: &[(&str, &[Rename])] = &[
         "/bucket/api",
         &[("bucket_requests_", ""), ("bucket_traffic_", "traffic_")],
     ),
-    ("/bucket/replication", &[]),
+    ("/bucket/replication", &[("bucket_replication_", "")]),
     ("/cluster/config", &[("node_storage_class_", "")]),
     (
         "/cluster/erasure-set",

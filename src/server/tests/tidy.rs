@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use source::{Source, count_word, production, repository_files, test_modules};
 
 /// The crates by layer. A crate may import only lower layers.
-const LAYERS: [&[&str]; 25] = [
+const LAYERS: [&[&str]; 26] = [
     &["types"],
     &["lifecycle"],
     &[
@@ -35,6 +35,7 @@ const LAYERS: [&[&str]; 25] = [
     &["rpc"],
     &["cluster-state", "store"],
     &["maintenance", "iam", "notify"],
+    &["replication"],
     &["s3-api", "admin-api"],
     &["server-host"],
     &["server-certs"],

@@ -17,10 +17,11 @@ use crate::error::Error;
 use crate::object::foreign::{place_version, selector_of_id};
 use crate::object::lock::Removal;
 use crate::protocol::preconditions::Preconditions;
-use crate::protocol::queue::ChangeKind;
+use crate::protocol::queue::{ChangeKind, ChangeOrigin};
 use crate::protocol::write::{DeleteOutput, DeleteParams, Versioning};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
+use crate::record::receipt::Receipt;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{LEASE_LOST, Lease};
 use crate::set::{DriveResponses, ErasureSet};
@@ -205,8 +206,16 @@ impl ErasureSet {
             (_, Some(_)) => EntrySource::Change(change(ChangeKind::VersionDeleted)),
             (_, None) => EntrySource::Nothing,
         };
-        let (empty, all) = (ObjectMetadata::default(), DriveMask::all(self.len()));
-        let payload = shardless_payload(self, &loc.record_key, header, &empty, all);
+        let (mut stored, all) = (ObjectMetadata::default(), DriveMask::all(self.len()));
+        let is_expiry =
+            delete.context.as_ref().map(|it| it.origin) == Some(ChangeOrigin::Lifecycle);
+        if is_expiry
+            && header.kind == RecordKind::DeleteMarker
+            && self.replicating_source(loc).is_some()
+        {
+            stored.receipts.push(Receipt::EXEMPT);
+        }
+        let payload = shardless_payload(self, &loc.record_key, header, &stored, all);
         self.commit_with_entries(guard, lease, payload, source)
             .await
     }

@@ -37,11 +37,21 @@ impl ErasureSet {
         loc: &KeyLocation,
         version: Option<VersionId>,
     ) -> Result<StoredVersion, Error> {
+        self.find_record(loc, version, false).await
+    }
+
+    /// Like [`Self::find`], but can return a delete marker as a version without data.
+    pub(crate) async fn find_record(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        version: Option<VersionId>,
+        accepts_marker: bool,
+    ) -> Result<StoredVersion, Error> {
         let mut retried = None;
         let (header, responses, record) = loop {
             let found = self.read_requested(loc, version).await?;
             let (header, responses) = found.ok_or_else(|| not_found_error(version))?;
-            if header.kind == RecordKind::DeleteMarker {
+            if header.kind == RecordKind::DeleteMarker && !accepts_marker {
                 return Err(Error::DeleteMarker {
                     version: header.version,
                     modified: header.modified,

@@ -141,6 +141,7 @@ impl ErasureSet {
         let change = match update {
             MetadataUpdate::Tags(_)
             | MetadataUpdate::Envelope { .. }
+            | MetadataUpdate::Receipt(_)
             | MetadataUpdate::Foreign(_) => return Ok(()),
             MetadataUpdate::LegalHold(_) => None,
             MetadataUpdate::Retention(change) => Some(change),

@@ -20,6 +20,7 @@ use crate::protocol::write::{
 };
 use crate::record::location::SlotMask;
 use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
+use crate::record::receipt::{Receipt, ReceiptState};
 
 /// Encodes the result of a forwarded request.
 pub(crate) fn encode_response(result: &Result<ForwardedResponse, Error>) -> ForwardResponse {
@@ -91,7 +92,10 @@ convert_oneof!(MetadataUpdate => pb::MetadataUpdate, pb::metadata_update::Kind {
     Envelope { old, new } => Envelope(pb::ReplaceEnvelope { old, new }),
     Retention(change) => Retention(change),
     LegalHold(is_on) => LegalHold(is_on),
+    Receipt(receipt) => Receipt(receipt),
 });
+convert_struct!(Receipt => pb::ReplicationReceipt { target, state, resync, digest, remote_version });
+convert_enum!(ReceiptState => pb::ReceiptState { Requested, Completed, Failed });
 convert_enum!(Versioning => pb::Versioning { Off, Enabled, Suspended });
 convert_enum!(HealDepth => pb::HealDepth { Records, Shards });
 convert_struct!(DeleteParams => pb::Delete {

@@ -72,6 +72,9 @@ pub enum ChangeKind {
     RetentionChanged,
     /// A legal hold was placed or lifted.
     LegalHoldChanged,
+    /// A scan requested that a version be sent to the remote target with this ID. Clients cannot
+    /// observe this change.
+    ReplicationRequested(u64),
 }
 
 /// A change to an object, as its leaseholder commits it.

@@ -13,6 +13,7 @@ use crate::protocol::foreign::ForeignMetadata;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::EventContext;
 use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
+use crate::record::receipt::Receipt;
 
 /// The maximum size in bytes of an inline object, whose shards are sent with the commit.
 pub const INLINE_MAX: u64 = 128 << 10;
@@ -130,6 +131,8 @@ pub(crate) enum MetadataUpdate {
     LegalHold(bool),
     /// Merge the tags and the lock from another deployment.
     Foreign(Box<ForeignMetadata>),
+    /// Store a receipt of outgoing replication.
+    Receipt(Receipt),
 }
 
 impl MetadataUpdate {
@@ -145,6 +148,7 @@ impl MetadataUpdate {
             Self::LegalHold(is_on) => metadata.lock.legal_hold = Some(*is_on),
             // The result depends on the version and the time: see `ErasureSet::merge_foreign`.
             Self::Foreign(_) => {}
+            Self::Receipt(receipt) => receipt.merge_into(&mut metadata.receipts),
             Self::Envelope { old, new } => {
                 let stored = metadata.envelope.as_mut().filter(|stored| **stored == *old);
                 *stored.ok_or(Error::PreconditionFailed)? = new.to_vec();

@@ -18,6 +18,7 @@ use types::{
 
 use self::MetadataDecodeError::{Corrupt, TooNew};
 use crate::error::{Cause, Error};
+use crate::record::receipt::{Receipt, ReceiptState};
 
 /// A checksum algorithm of S3.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -193,6 +194,8 @@ pub struct ObjectMetadata {
     pub foreign_upload: Option<(VersionId, ForeignOrigin)>,
     /// When the tags and the lock last changed.
     pub changed: ChangeTimes,
+    /// What each target of outgoing replication has of the version.
+    pub receipts: Vec<Receipt>,
     /// The retention and legal hold. For uploads: those that the object will get.
     pub lock: ObjectLock,
     /// The tag and content of each section that a newer release added. They stay with the version
@@ -239,6 +242,9 @@ const TAGGED_ID: u8 = 10;
 const OBJECT_LOCK: u8 = MUST_UNDERSTAND | 11;
 /// `tags (8) ‖ retention (8) ‖ legal hold (8)`, in Unix nanoseconds. 0 means that a time is not set.
 const CHANGE_TIMES: u8 = 12;
+/// For each receipt: `target (8) ‖ state (1) ‖ resync (4) ‖ digest (8) ‖ remote version (string)`. The
+/// state is 1 if requested, 2 if completed and 3 if failed.
+const RECEIPTS: u8 = 30;
 /// `origin (1) ‖ version ID (16)`. The origin is 1 for a replica and 2 for an import, and the ID is
 /// zero for `null`.
 const FOREIGN_UPLOAD: u8 = MUST_UNDERSTAND | 13;
@@ -249,7 +255,7 @@ const FOREIGN_UPLOAD: u8 = MUST_UNDERSTAND | 13;
 /// a new level; without one it can never be committed.
 fn section_level(tag: u8) -> FormatLevel {
     match tag {
-        CHANGE_TIMES | FOREIGN_UPLOAD => FormatLevel::DATA_SERVICES,
+        CHANGE_TIMES | FOREIGN_UPLOAD | RECEIPTS => FormatLevel::DATA_SERVICES,
         OBJECT_LOCK => FormatLevel::OBJECT_LOCK,
         ..MUST_UNDERSTAND => FormatLevel::INITIAL,
         MUST_UNDERSTAND.. => FormatLevel(u8::MAX),
@@ -317,6 +323,7 @@ impl ObjectMetadata {
         if !self.lock.is_empty() {
             put_section(&mut out, OBJECT_LOCK, |out| put_lock(out, self.lock));
         }
+        put_receipts(&mut out, &self.receipts);
         for (tag, content) in &self.unknown_sections {
             put_section(&mut out, *tag, |out| out.extend_from_slice(content));
         }
@@ -382,6 +389,7 @@ impl ObjectMetadata {
                 UPLOAD => metadata.upload = Some(SequenceNumber::from_bytes(content.array()?)),
                 CHANGE_TIMES => metadata.changed = content.change_times()?,
                 FOREIGN_UPLOAD => metadata.foreign_upload = Some(content.foreign_upload()?),
+                RECEIPTS => metadata.receipts = content.receipts()?,
                 TAGGED_ID => metadata.has_tagged_id = true,
                 OBJECT_LOCK => metadata.lock = content.lock()?,
                 MUST_UNDERSTAND.. => return Err(TooNew),
@@ -427,6 +435,25 @@ fn put_checksum(out: &mut Vec<u8>, checksum: &Checksum) {
     put_checksum_kind(out, checksum.kind);
     out.extend_from_slice(&checksum.composite.unwrap_or(0).to_le_bytes());
     put_bytes(out, &checksum.sum);
+}
+
+fn put_receipts(out: &mut Vec<u8>, receipts: &[Receipt]) {
+    if receipts.is_empty() {
+        return;
+    }
+    put_section(out, RECEIPTS, |out| {
+        for receipt in receipts {
+            out.extend(receipt.target.to_le_bytes());
+            out.push(match receipt.state {
+                ReceiptState::Requested => 1,
+                ReceiptState::Completed => 2,
+                ReceiptState::Failed => 3,
+            });
+            out.extend(receipt.resync.to_le_bytes());
+            out.extend(receipt.digest.to_le_bytes());
+            put_bytes(out, receipt.remote_version.as_bytes());
+        }
+    });
 }
 
 fn put_foreign_sections(out: &mut Vec<u8>, metadata: &ObjectMetadata) {
@@ -525,6 +552,25 @@ impl<'a> Decoder<'a> {
             pairs.push((self.text()?, self.text()?));
         }
         Ok(pairs)
+    }
+
+    fn receipts(&mut self) -> Result<Vec<Receipt>, MetadataDecodeError> {
+        let mut receipts = Vec::new();
+        while !self.0.is_empty() {
+            receipts.push(Receipt {
+                target: u64::from_le_bytes(self.array()?),
+                state: match self.byte()? {
+                    1 => ReceiptState::Requested,
+                    2 => ReceiptState::Completed,
+                    3 => ReceiptState::Failed,
+                    _ => return Err(Corrupt),
+                },
+                resync: u32::from_le_bytes(self.array()?),
+                digest: u64::from_le_bytes(self.array()?),
+                remote_version: self.text()?,
+            });
+        }
+        Ok(receipts)
     }
 
     fn checksum(&mut self) -> Result<Checksum, MetadataDecodeError> {
@@ -669,6 +715,7 @@ mod tests {
             has_tagged_id: true,
             foreign_upload: None,
             changed: ChangeTimes::default(),
+            receipts: Vec::new(),
             lock: ObjectLock::default(),
             unknown_sections: Vec::new(),
         }
@@ -697,6 +744,24 @@ mod tests {
         let bytes = [3, 0x8b, 10, 0, 0, 0, 1, 2, 2, 1, 0, 0, 0, 0, 0, 0];
         assert_eq!(metadata.encode(), bytes[..]);
         assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
+    }
+
+    #[test]
+    fn receipts_have_a_stable_encoding_and_raise_the_level() {
+        let receipt = Receipt {
+            resync: 3,
+            digest: 4,
+            remote_version: "v".to_owned(),
+            ..Receipt::new(1, ReceiptState::Completed)
+        };
+        let metadata = ObjectMetadata {
+            receipts: vec![receipt],
+            ..ObjectMetadata::default()
+        };
+        let stored =
+            b"\x04\x1e\x1a\0\0\0\x01\0\0\0\0\0\0\0\x02\x03\0\0\0\x04\0\0\0\0\0\0\0\x01\0\0\0v";
+        assert_eq!(*metadata.encode(), *stored);
+        assert_eq!(ObjectMetadata::decode(stored), Ok(metadata));
     }
 
     #[test]

@@ -1,7 +1,13 @@
 //! The source of the lifecycle rules that a leaseholder applies.
 
+use std::sync::Arc;
+
 use lifecycle::{ActionKind, DayLength, Rules};
-use types::{BucketId, VersionId};
+use types::{BucketId, RecordHeader, VersionId};
+
+use crate::record::location::KeyLocation;
+use crate::record::metadata::ObjectMetadata;
+use crate::set::ErasureSet;
 
 /// A change that this process has committed for a lifecycle rule.
 #[derive(Debug, Clone, Copy)]
@@ -21,9 +27,38 @@ pub trait LifecycleSource: Send + Sync + 'static {
     /// Returns the rules of a bucket, if it has any.
     fn rules(&self, bucket: BucketId) -> Option<Rules>;
 
+    /// Returns whether a bucket has remote targets.
+    fn has_replication(&self, _bucket: BucketId) -> bool {
+        false
+    }
+
+    /// Returns whether a version of a key may still be missing at a remote target. It then does not
+    /// expire.
+    fn is_unreplicated(
+        &self,
+        _object: (BucketId, &str),
+        _header: &RecordHeader,
+        _metadata: &ObjectMetadata,
+    ) -> bool {
+        false
+    }
+
     /// Returns the length of a day.
     fn day(&self) -> DayLength;
 
     /// Reports a change for the audit log. It must not block: the caller may hold a key's lock.
     fn record_change(&self, bucket: BucketId, change: LifecycleChange<'_>);
+}
+
+impl ErasureSet {
+    /// Returns the source of lifecycle rules, if a key's bucket has remote targets.
+    pub(crate) fn replicating_source(
+        &self,
+        loc: &KeyLocation,
+    ) -> Option<&Arc<dyn LifecycleSource>> {
+        let source = self.lifecycle.get()?;
+        source
+            .has_replication(loc.record_key.bucket())
+            .then_some(source)
+    }
 }

@@ -83,6 +83,7 @@ fn test_snapshot() -> MetricsSnapshot {
         auth_failures: Vec::new(),
         auth_delayed: 0,
         events: crate::metrics::EventSnapshot::default(),
+        replication: Vec::new(),
         lifecycle: store::LifecycleStats::default(),
         queue: Vec::new(),
         heal: HealSnapshot {

@@ -1,0 +1,355 @@
+//! The remote targets of bucket replication, and the versions that wait for them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use admin_types::replication::{BucketTarget, TargetCredentials};
+use auth::{Action, Resource};
+use cluster_state::{
+    Bucket, BucketSetting, Command, Credential, RemoteTarget, Replication, ReplicationChange,
+    TargetConfig,
+};
+use http::Method;
+use http::uri::Authority;
+use s3_types::{ErrorCode, Query, S3Error};
+use types::{BucketName, DeploymentId};
+
+use crate::context::AdminContext;
+use crate::request::{invalid_argument, parse_bucket};
+use crate::response::{AdminResponse, empty_response, json_response, raw_json_response, to_json};
+use crate::unsupported::{self, feature_error};
+
+/// Maximum length of each text setting of a target, in bytes.
+const FIELD_LEN_MAX: usize = 512;
+/// The lowest bandwidth limit, in bytes per second. Slower uploads would time out.
+const BANDWIDTH_MIN: u64 = 100_000;
+/// How long after the start of a request the old address of a target may still receive versions.
+const CHECK_MARGIN_MS: u64 = 60_000;
+const HEALTH_CHECK_DEFAULT_SECS: u64 = 60;
+const HEALTH_CHECK_MAX_SECS: u64 = 24 * 3600;
+
+/// A request about the replication of one bucket.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct ReplicationOp {
+    pub(crate) bucket: BucketName,
+    kind: Kind,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Kind {
+    ListTargets,
+    AddTarget,
+    /// Changes the settings with these names.
+    UpdateTarget(BTreeSet<String>),
+    RemoveTarget(String),
+    /// Lists the versions that are not replicated, by prefix and ARN, and optionally the others.
+    Diff((String, String), bool),
+    /// Lists the recent failures of one node, or of all.
+    RecentFailures(Option<String>),
+}
+
+impl ReplicationOp {
+    pub(crate) fn parse(
+        method: &Method,
+        path: &str,
+        query: &Query,
+    ) -> Result<Option<Self>, S3Error> {
+        let (text, is_set) = (
+            |name| query.value(name).unwrap_or_default().to_owned(),
+            |name| query.value(name) == Some("true"),
+        );
+        let kind = match (method.as_str(), path) {
+            ("GET", "list-remote-targets") => Kind::ListTargets,
+            ("PUT", "set-remote-target") if is_set("update") => {
+                let names = query.pairs().filter(|(_, value)| *value == "true");
+                Kind::UpdateTarget(names.map(|(name, _)| name.to_owned()).collect())
+            }
+            ("PUT", "set-remote-target") => Kind::AddTarget,
+            ("DELETE", "remove-remote-target") => Kind::RemoveTarget(text("arn")),
+            ("POST", "replication/diff") => {
+                Kind::Diff((text("prefix"), text("arn")), is_set("verbose"))
+            }
+            ("GET", "replication/mrf") => {
+                Kind::RecentFailures(Some(text("node")).filter(|it| !matches!(&**it, "" | "all")))
+            }
+            _ => return Ok(None),
+        };
+        let bucket = parse_bucket(&text("bucket"))?;
+        Ok(Some(Self { bucket, kind }))
+    }
+
+    pub(crate) fn required_actions(&self) -> &'static [Action] {
+        match self.kind {
+            Kind::ListTargets => &[Action::GetBucketTarget],
+            Kind::Diff(..) | Kind::RecentFailures(_) => &[Action::ReplicationDiff],
+            _ => &[Action::SetBucketTarget],
+        }
+    }
+
+    pub(crate) fn is_read_only_post(&self) -> bool {
+        matches!(self.kind, Kind::Diff(..))
+    }
+
+    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let name = self.bucket.as_str();
+        let bucket = ctx.state.buckets.get(name).ok_or(ErrorCode::NoSuchBucket)?;
+        let replication = bucket.replication.clone().unwrap_or_default();
+        let (source, replicator) = ((name, bucket), ctx.deployment.replicator());
+        match self.kind {
+            Kind::ListTargets => list(name, &replication, ctx),
+            Kind::AddTarget => set(source, &replication, None, ctx).await,
+            Kind::UpdateTarget(names) => set(source, &replication, Some(&names), ctx).await,
+            Kind::RemoveTarget(arn) => {
+                let target = find(&replication, &arn)?;
+                if replication.rules.iter().any(|it| it.rule.target == arn) {
+                    return Err(ErrorCode::XMinioAdminRemoteRemoveDisallowed.into());
+                }
+                propose(source, ReplicationChange::RemoveTarget(target.id), ctx).await?;
+                let mut response = empty_response();
+                *response.status_mut() = http::StatusCode::NO_CONTENT;
+                Ok(response)
+            }
+            Kind::Diff(filter, is_verbose) => {
+                if !filter.1.is_empty() {
+                    find(&replication, &filter.1)?;
+                }
+                let lines = || replicator.list_backlog(bucket.clone(), filter, is_verbose);
+                ctx.streams.stream_lines(lines)
+            }
+            Kind::RecentFailures(node) => {
+                let (mut lines, reports) = (Vec::new(), replicator.cluster_reports(name).await);
+                let reports = reports.iter();
+                let reports =
+                    reports.filter(|it| node.as_ref().is_none_or(|node| *node == it.node));
+                for failure in reports
+                    .flat_map(|it| &it.targets)
+                    .flat_map(|it| &it.recent_failures)
+                {
+                    lines.extend(to_json(failure)?);
+                    lines.push(b'\n');
+                }
+                Ok(raw_json_response(lines))
+            }
+        }
+    }
+}
+
+fn find<'a>(replication: &'a Replication, arn: &str) -> Result<&'a RemoteTarget, S3Error> {
+    let target = replication.target_by_arn(arn);
+    target.ok_or_else(|| ErrorCode::XMinioAdminRemoteTargetNotFoundError.into())
+}
+
+async fn propose(
+    (name, bucket): (&str, &Bucket),
+    change: ReplicationChange,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
+    let command = Command::SetBucketSetting {
+        name: name.to_owned(),
+        setting: BucketSetting::Replication(change),
+    };
+    ctx.propose(command.for_bucket(name, bucket.id())).await
+}
+
+fn list(
+    name: &str,
+    replication: &Replication,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let reports = ctx.deployment.replicator().report(Some(name)).targets;
+    let describe = |RemoteTarget { arn, config, .. }: &RemoteTarget| {
+        let report = reports.iter().find(|report| report.arn == *arn);
+        let path = config
+            .virtual_hosted
+            .map(|it| if it { "off" } else { "on" });
+        BucketTarget {
+            source_bucket: name.to_owned(),
+            endpoint: config.endpoint.clone(),
+            credentials: TargetCredentials {
+                access_key: config.credential.access_key.clone(),
+                ..TargetCredentials::default()
+            },
+            target_bucket: config.bucket.clone(),
+            secure: config.secure,
+            path: path.unwrap_or("auto").to_owned(),
+            api: "s3v4".to_owned(),
+            arn: arn.clone(),
+            kind: "replication".to_owned(),
+            region: config.region.clone().unwrap_or_default(),
+            bandwidth_limit: config.bandwidth.unwrap_or(0),
+            replication_sync: false,
+            health_check_duration: config.health_check_secs * 1_000_000_000,
+            disable_proxy: true,
+            total_downtime: report.map_or(0, |report| report.downtime),
+            is_online: report.is_none_or(|report| report.is_online),
+            latency: report.map(|report| report.latency).unwrap_or_default(),
+            plain_s3: config.is_plain_s3,
+        }
+    };
+    json_response(&replication.targets.iter().map(describe).collect::<Vec<_>>())
+}
+
+/// Adds a target, or changes the `updated` settings of one. Returns its ARN.
+async fn set(
+    source: (&str, &Bucket),
+    replication: &Replication,
+    updated: Option<&BTreeSet<String>>,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let request: BucketTarget = ctx.decrypt_json_body().await?;
+    // Clients ask for proxying unless told otherwise, so only an explicit request is rejected.
+    let enables_proxy = updated.is_some_and(|it| it.contains("proxy")) && !request.disable_proxy;
+    if request.replication_sync || enables_proxy {
+        return Err(feature_error(unsupported::TARGET_OPTION_MESSAGE));
+    }
+    let mut config = parse_config(&request)?;
+    let is_same_bucket = |target: &&RemoteTarget| {
+        (&target.config.endpoint, &target.config.bucket) == (&config.endpoint, &config.bucket)
+    };
+    let old = match updated {
+        Some(_) => Some(find(replication, &request.arn)?),
+        None => replication.targets.iter().find(is_same_bucket),
+    };
+    match (old, updated) {
+        (Some(old), Some(names)) => config = update_config(&old.config, config, names)?,
+        // Adding a second rule for a target repeats its URL, but not its limit.
+        (Some(old), None) => config.bandwidth = config.bandwidth.or(old.config.bandwidth),
+        (None, _) => {}
+    }
+    let is_moved = old.is_some_and(|old| old.config.endpoint != config.endpoint);
+    if is_moved {
+        // The existing rules will export objects to the new server.
+        let resource = Resource::Bucket(parse_bucket(source.0)?);
+        ctx.requester
+            .authorize(&ctx.state, Action::PutReplicationConfiguration, resource)?;
+    }
+    // The limit and the interval can be changed while the target is offline.
+    let needs_check = |names: &BTreeSet<String>| names.contains("creds") || names.contains("path");
+    if updated.is_none_or(needs_check) {
+        config.is_plain_s3 = ctx
+            .deployment
+            .replicator()
+            .check_target(source.1, &config)
+            .await?;
+    }
+    if old.is_some_and(|old| old.config.is_plain_s3 != config.is_plain_s3) {
+        return Err(invalid_argument(OTHER_SERVER_MESSAGE));
+    }
+    let (id, arn) = match old {
+        Some(old) => (old.id, old.arn.clone()),
+        None => new_identity(&config)?,
+    };
+    let (response, config) = (json_response(&arn), Box::new(config));
+    propose(
+        source,
+        ReplicationChange::SetTarget { id, arn, config },
+        ctx,
+    )
+    .await?;
+    if is_moved {
+        // The new server may lack the versions that were sent to the old one.
+        let now_ms = ctx.now.as_millis();
+        let resync = ReplicationChange::StartResync {
+            target: id,
+            id: now_ms.to_string(),
+            before_ms: now_ms + CHECK_MARGIN_MS,
+            now_ms,
+        };
+        propose(source, resync, ctx).await?;
+    }
+    response
+}
+
+const OTHER_SERVER_MESSAGE: &str = "A remote target cannot be changed to another bucket or kind \
+    of server, which would lack the versions that were sent. Add a new rule for it instead.";
+
+/// Returns the ID and ARN of a new target.
+fn new_identity(config: &TargetConfig) -> Result<(u64, String), S3Error> {
+    let mut random = [0; 16];
+    getrandom::fill(&mut random).map_err(|_| ErrorCode::InternalError)?;
+    let id = getrandom::u64().map_err(|_| ErrorCode::InternalError)?;
+    let (uuid, region) = (DeploymentId::from_bytes(random), config.region.as_deref());
+    let (region, bucket) = (region.unwrap_or_default(), &config.bucket);
+    // ID 0 marks the versions that are exempt from replication.
+    Ok((
+        id.max(1),
+        format!("arn:minio:replication:{region}:{uuid}:{bucket}"),
+    ))
+}
+
+fn update_config(
+    old: &TargetConfig,
+    new: TargetConfig,
+    names: &BTreeSet<String>,
+) -> Result<TargetConfig, S3Error> {
+    let mut config = old.clone();
+    // The stored secret is never sent to a new address: both change together.
+    if names.contains("creds") {
+        if new.bucket != old.bucket {
+            return Err(invalid_argument(OTHER_SERVER_MESSAGE));
+        }
+        (config.endpoint, config.secure, config.credential) =
+            (new.endpoint, new.secure, new.credential);
+    }
+    if names.contains("path") {
+        config.virtual_hosted = new.virtual_hosted;
+    }
+    if names.contains("bandwidth") {
+        config.bandwidth = new.bandwidth;
+    }
+    if names.contains("healthcheck") {
+        config.health_check_secs = new.health_check_secs;
+    }
+    Ok(config)
+}
+
+fn parse_config(request: &BucketTarget) -> Result<TargetConfig, S3Error> {
+    let (credentials, endpoint) = (&request.credentials, &request.endpoint);
+    let texts = [
+        endpoint,
+        &request.region,
+        &credentials.access_key,
+        &credentials.secret_key,
+    ];
+    let problem = if texts.iter().any(|text| text.len() > FIELD_LEN_MAX) {
+        "The endpoint, region and keys of a remote target can have at most 512 bytes each."
+    } else if endpoint.contains('@') || endpoint.parse::<Authority>().is_err() {
+        "The endpoint of a remote target must have the form HOST or HOST:PORT."
+    } else if !request
+        .region
+        .bytes()
+        .all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    {
+        "The region may contain only letters, digits, hyphens and underscores."
+    } else if credentials.access_key.is_empty() || !credentials.session_token.is_empty() {
+        "A remote target needs an access key that does not expire."
+    } else if request.kind != "replication" || !matches!(&*request.api, "" | "s3v4" | "S3v4") {
+        "A remote target must have the type replication and the API s3v4."
+    } else if !matches!(&*request.path, "" | "auto" | "on" | "off") {
+        "The path option must be auto, on or off."
+    } else if (1..BANDWIDTH_MIN).contains(&request.bandwidth_limit) {
+        "The bandwidth limit must be at least 100 kB per second."
+    } else {
+        ""
+    };
+    if !problem.is_empty() {
+        return Err(invalid_argument(problem));
+    }
+    Ok(TargetConfig {
+        endpoint: endpoint.clone(),
+        secure: request.secure,
+        bucket: parse_bucket(&request.target_bucket)?.as_str().to_owned(),
+        region: Some(request.region.clone()).filter(|region| !region.is_empty()),
+        virtual_hosted: matches!(&*request.path, "on" | "off").then(|| request.path == "off"),
+        credential: Credential {
+            access_key: credentials.access_key.clone(),
+            secret_key: credentials.secret_key.clone(),
+        },
+        bandwidth: Some(request.bandwidth_limit).filter(|limit| *limit > 0),
+        health_check_secs: match Duration::from_nanos(request.health_check_duration).as_secs() {
+            0 => HEALTH_CHECK_DEFAULT_SECS,
+            secs => secs.min(HEALTH_CHECK_MAX_SECS),
+        },
+        is_plain_s3: false,
+    })
+}

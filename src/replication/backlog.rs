@@ -1,0 +1,98 @@
+//! Lists the versions that a target may lack (`mc replicate backlog --full`).
+
+use std::sync::Arc;
+
+use admin_types::replication::{DiffEntry, TargetStatus};
+use bytes::Bytes;
+use cluster_state::Bucket;
+use futures_util::{StreamExt, stream};
+use maintenance::VersionPages;
+use store::{Error, ListedVersion, Store};
+use tokio::sync::mpsc;
+use types::ObjectKey;
+
+use crate::status::{Status, Version};
+
+/// The number of versions whose receipts are read concurrently.
+const CONCURRENCY: usize = 16;
+
+/// A listing of the versions of a bucket with their status.
+pub(crate) struct Backlog {
+    pub(crate) store: Arc<Store>,
+    pub(crate) bucket: Bucket,
+    pub(crate) prefix: String,
+    /// The only target to report, or empty for all.
+    pub(crate) arn: String,
+    /// Whether completed versions are listed too.
+    pub(crate) is_verbose: bool,
+}
+
+impl Backlog {
+    /// Sends one line of JSON per version, until the listing ends or the receiver is dropped.
+    pub(crate) async fn run(self, lines: mpsc::Sender<Bytes>) {
+        let result = tokio::select! {
+            result = self.list(&lines) => result,
+            () = lines.closed() => return,
+        };
+        if let Err(error) = result {
+            let entry = DiffEntry {
+                error: error.to_string(),
+                ..DiffEntry::default()
+            };
+            send_line(&lines, &entry).await;
+        }
+    }
+
+    async fn list(&self, lines: &mpsc::Sender<Bytes>) -> Result<(), Error> {
+        let mut pages = VersionPages::new(&self.store, self.bucket.id(), &self.prefix);
+        while let Some(page) = pages.next_page().await? {
+            let entries: Vec<_> = page.into_iter().map(|it| self.describe(it)).collect();
+            let mut entries = stream::iter(entries).buffered(CONCURRENCY);
+            while let Some(entry) = entries.next().await {
+                if let Some(entry) = entry? {
+                    send_line(lines, &entry).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn describe(&self, listed: ListedVersion) -> Result<Option<DiffEntry>, Error> {
+        let ListedVersion::Version { key, header, .. } = listed else {
+            return Ok(None);
+        };
+        let parsed = ObjectKey::parse(&key).map_err(|_| Error::Damaged)?;
+        let found = self
+            .store
+            .find_with_markers(self.bucket.id(), &parsed, header.version);
+        let Some(found) = crate::link::if_present(found.await)? else {
+            return Ok(None);
+        };
+        let version = Version::new(&self.bucket, &key, &found.header, &found.metadata);
+        let statuses = || {
+            let statuses = version.statuses();
+            statuses.filter(|(target, _)| self.arn.is_empty() || target.arn == self.arn)
+        };
+        let worst = statuses().map(|(_, status)| status).max();
+        let worst = worst.filter(|status| self.is_verbose || *status != Status::Completed);
+        let targets = statuses().map(|(target, status)| {
+            let r_status = status.as_str().to_owned();
+            (target.arn.clone(), TargetStatus { r_status })
+        });
+        Ok(worst.map(|status| DiffEntry {
+            object: key.to_string(),
+            version_id: header.version.to_string(),
+            targets: targets.collect(),
+            r_status: status.as_str().to_owned(),
+            last_modified: s3_types::iso8601(header.modified),
+            is_delete_marker: version.is_marker(),
+            error: String::new(),
+        }))
+    }
+}
+
+async fn send_line(lines: &mpsc::Sender<Bytes>, entry: &DiffEntry) {
+    let line = format!("{}\n", serde_json::json!(entry));
+    // `run` notices a receiver that was dropped.
+    let _ = lines.send(line.into()).await;
+}

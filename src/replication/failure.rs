@@ -1,0 +1,110 @@
+//! Why an attempt to replicate failed, which determines how it is retried.
+
+use store::DeliveryOutcome;
+
+/// Maximum length of a message, in bytes. The target chooses its text.
+const MESSAGE_LEN_MAX: usize = 2048;
+/// The number of attempts, about half a minute, after which a transient fault makes a version
+/// `FAILED`.
+const TRANSIENT_ATTEMPTS_MAX: u32 = 6;
+/// The number of attempts, about an hour, after which a change stops blocking the later ones of its
+/// key.
+const ATTEMPTS_MAX: u32 = 64;
+
+/// A failed attempt. The message contains no secrets.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Failure {
+    /// The target is unreachable or overloaded. All its changes wait.
+    #[error("{0}")]
+    Unavailable(String),
+    /// A fault that usually passes. The change is retried, and the version stays `PENDING`.
+    #[error("{0}")]
+    Transient(String),
+    /// A fault that an administrator must correct. The change is retried, and the version is
+    /// `FAILED` meanwhile.
+    #[error("{0}")]
+    Denied(String),
+    /// A retry would fail too. The version is `FAILED` until a scan attempts it again.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+impl Failure {
+    /// Makes a failure more severe as it repeats. While the target fails its health checks, no change
+    /// is at fault, and all wait.
+    pub(crate) fn escalate(self, attempts: u32, is_online: bool) -> Self {
+        match self {
+            Self::Transient(reason) | Self::Denied(reason) if !is_online => {
+                Self::Unavailable(reason)
+            }
+            Self::Transient(reason) | Self::Denied(reason) if attempts >= ATTEMPTS_MAX => {
+                Self::Rejected(reason)
+            }
+            Self::Transient(reason) if attempts >= TRANSIENT_ATTEMPTS_MAX => Self::Denied(reason),
+            failure => failure,
+        }
+    }
+}
+
+impl From<s3_client::Error> for Failure {
+    fn from(error: s3_client::Error) -> Self {
+        let kind = match (error.status(), error.code()) {
+            (None, _) if matches!(error, s3_client::Error::Unreachable { .. }) => Self::Unavailable,
+            (Some(429 | 502..=504), _)
+            | (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "NoSuchBucket") => {
+                Self::Unavailable
+            }
+            (_, "RequestTimeout" | "IncompleteBody" | "BadDigest" | "NoSuchUpload") => {
+                Self::Transient
+            }
+            (_, "XMinioAdminBucketQuotaExceeded" | "AuthorizationHeaderMalformed") => Self::Denied,
+            (_, "VersionConflict") | (Some(400 | 413 | 501), _) => Self::Rejected,
+            (Some(301..=405 | 507), _) => Self::Denied,
+            _ => Self::Transient,
+        };
+        let mut message = error.to_string();
+        message.truncate(message.floor_char_boundary(MESSAGE_LEN_MAX));
+        kind(message)
+    }
+}
+
+impl From<store::Error> for Failure {
+    fn from(error: store::Error) -> Self {
+        let message = format!("cannot access the source version: {error}");
+        match error {
+            store::Error::Damaged => Self::Rejected(message),
+            _ => Self::Transient(message),
+        }
+    }
+}
+
+impl From<Failure> for DeliveryOutcome {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Unavailable(reason) => Self::Unavailable(reason),
+            Failure::Transient(reason) | Failure::Denied(reason) => Self::Retry(reason),
+            Failure::Rejected(reason) => Self::Rejected(reason),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_failure_is_given_up_only_while_the_target_is_online() {
+        let escalate =
+            |attempts, is_online| Failure::Transient(String::new()).escalate(attempts, is_online);
+        assert!(matches!(escalate(0, true), Failure::Transient(_)));
+        assert!(matches!(
+            escalate(TRANSIENT_ATTEMPTS_MAX, true),
+            Failure::Denied(_)
+        ));
+        assert!(matches!(escalate(ATTEMPTS_MAX, true), Failure::Rejected(_)));
+        assert!(matches!(
+            escalate(ATTEMPTS_MAX, false),
+            Failure::Unavailable(_)
+        ));
+    }
+}

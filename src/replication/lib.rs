@@ -1,0 +1,50 @@
+//! Outgoing bucket replication to Sarsen, MinIO and plain S3 (decision 0071).
+//!
+//! [`ReplicationRules`] queues a task with each change that a rule selects. The key's leaseholder
+//! then reads the version's present state, makes the target match it, and stores a *receipt* in
+//! the version. A scan on the Raft leader queues the versions that lack a current receipt.
+//!
+//! # Invariants
+//!
+//! - A version is reported as `COMPLETED` only if its receipt shows that the target has
+//!   acknowledged its present state.
+//! - A replica is deleted only after a client has deleted its source version.
+//! - No write waits for a target, or fails because of one.
+//!
+//! # Examples
+//!
+//! ```
+//! use cluster_state::Bucket;
+//! use store::StoredVersion;
+//!
+//! fn status_header(bucket: &Bucket, key: &str, found: &StoredVersion) -> Option<&'static str> {
+//!     let version = replication::Version::new(bucket, key, &found.header, &found.metadata);
+//!     version.status().map(replication::Status::as_str)
+//! }
+//! ```
+
+mod backlog;
+mod consumer;
+mod counters;
+mod delete;
+mod export;
+mod failure;
+mod link;
+mod plain;
+mod remote;
+mod replicator;
+mod scan;
+mod status;
+mod task;
+mod throttle;
+
+pub use counters::{NodeReport, TargetReport};
+pub use export::{Plaintext, ReadPlaintext, VersionDecryptor};
+pub use failure::Failure;
+pub use replicator::{FetchPeerReports, Replicator, ReplicatorConfig};
+pub use status::{Status, Version, is_selected};
+pub use task::ReplicationRules;
+
+fn now() -> types::Timestamp {
+    s3_client::now()
+}

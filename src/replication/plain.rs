@@ -1,0 +1,157 @@
+//! Replication to plain S3, which assigns its own version IDs and orders versions by arrival.
+//!
+//! The versions of a key are therefore sent one at a time, oldest first. Each carries its source ID
+//! and time as user metadata, by which a retry recognises it.
+
+use http::{HeaderValue, Method};
+use maintenance::VersionPages;
+use s3_client::ApiResponse;
+use store::ListedVersion;
+use types::VersionId;
+
+use crate::consumer::Source;
+use crate::failure::Failure;
+use crate::link::Link;
+
+const SOURCE_VERSION: &str = "x-amz-meta-sarsen-source-version-id";
+/// In Unix nanoseconds.
+const SOURCE_MTIME: &str = "x-amz-meta-sarsen-source-mtime";
+const VERSION_ID_LEN_MAX: usize = 1024;
+const OUT_OF_ORDER: &str =
+    "the target has a newer version of the key, and cannot store an older one";
+
+impl Source<'_> {
+    /// Returns the ID under which the target stored the version, according to its receipt.
+    fn remote_version(&self) -> Option<&str> {
+        let receipt = self.version().receipt(self.target)?;
+        Some(receipt.remote_version.as_str()).filter(|id| !id.is_empty())
+    }
+}
+
+impl Link {
+    /// Sends all versions of a key that are newer than the latest delivered one, oldest first. The
+    /// queue entries of the others then find their receipts.
+    pub(crate) async fn send_in_order(&self, source: Source<'_>) -> Result<(), Failure> {
+        let own = source.found.header.version;
+        let undelivered = match source.was_delivered() {
+            true => Vec::new(),
+            false => self.find_undelivered(source).await?,
+        };
+        if !undelivered.contains(&own) {
+            return self
+                .settle(source, self.send_plain(source, true).await)
+                .await;
+        }
+        let mut outcome = Ok(());
+        for id in undelivered.into_iter().rev() {
+            let Some(found) = &self.load(source.key, id).await? else {
+                continue;
+            };
+            let next = Source { found, ..source };
+            match self.settle(next, self.send_plain(next, false).await).await {
+                Err(failure @ Failure::Rejected(_)) if id == own => outcome = Err(failure),
+                Ok(()) | Err(Failure::Rejected(_)) => {}
+                Err(failure) => return Err(failure),
+            }
+        }
+        outcome
+    }
+
+    /// Returns the versions to send, newest first. They include `source` unless a newer version was
+    /// delivered.
+    async fn find_undelivered(&self, source: Source<'_>) -> Result<Vec<VersionId>, Failure> {
+        let (key, mut undelivered) = (source.key.as_str(), Vec::new());
+        let mut pages = VersionPages::new(&self.services.store, self.bucket, key);
+        pages.set_page_size(16);
+        while let Some(page) = pages.next_page().await? {
+            for entry in page {
+                let id = match entry {
+                    ListedVersion::Version {
+                        key: listed,
+                        header,
+                        ..
+                    } if *listed == *key => header.version,
+                    _ => return Ok(undelivered),
+                };
+                let Some(found) = &self.load(source.key, id).await? else {
+                    continue;
+                };
+                let other = Source { found, ..source };
+                if other.was_delivered() {
+                    return Ok(undelivered);
+                }
+                let is_due = other.version().status_at(source.target).is_some();
+                undelivered.extend((is_due || id == source.found.header.version).then_some(id));
+            }
+        }
+        Ok(undelivered)
+    }
+
+    /// Sends one version unless the target has it, and returns its ID there.
+    async fn send_plain(&self, source: Source<'_>, is_overtaken: bool) -> Result<String, Failure> {
+        let (header, key) = (&source.found.header, source.key.as_str());
+        let (id, mtime) = (
+            header.version.to_string(),
+            header.precise_modified().as_nanos(),
+        );
+        let source_mtime = |it: &ApiResponse| it.header(SOURCE_MTIME).parse::<u64>().ok();
+        let current = self.remote.head(key, None).await?;
+        let is_overtaken = is_overtaken || current.as_ref().and_then(source_mtime) > Some(mtime);
+        if source.version().is_marker() {
+            if current.is_some() && !is_overtaken {
+                let delete = self.remote.request(Method::DELETE, key);
+                self.remote.client.send(&delete).await?;
+            }
+            self.count_success(source.key, &id, 0);
+            return Ok("marker".to_owned());
+        }
+        let is_replica =
+            |it: &ApiResponse| it.header(SOURCE_VERSION) == id && source_mtime(it) == Some(mtime);
+        let mut replica = current.filter(is_replica);
+        if let (None, Some(remote_version)) = (&replica, source.remote_version()) {
+            replica = self
+                .remote
+                .head(key, Some(remote_version))
+                .await?
+                .filter(is_replica);
+        }
+        if let Some(replica) = replica {
+            let remote_version = version_of(&replica)?;
+            let (version, _) = self.export(source).await?;
+            self.remote
+                .put_attributes(key, &remote_version, &version, None)
+                .await?;
+            self.count_success(source.key, &id, 0);
+            return Ok(remote_version);
+        }
+        if is_overtaken {
+            return Err(Failure::Rejected(OUT_OF_ORDER.to_owned()));
+        }
+        let (mut version, plaintext) = self.export(source).await?;
+        let headers = &mut version.attributes.headers;
+        headers.insert(SOURCE_MTIME, mtime.into());
+        if let Ok(id) = HeaderValue::from_str(&id) {
+            headers.insert(SOURCE_VERSION, id);
+        }
+        // S3 rejects a retention that has ended.
+        let lock = &mut version.attributes.lock;
+        lock.retention = lock.retention.filter(|it| it.until > crate::now());
+        let read = |range| self.read(&plaintext, range);
+        self.remote_key(key).put_plain(&version, &read).await?;
+        self.count_success(source.key, &id, header.size);
+        let replica = self.remote.head(key, None).await?.filter(is_replica);
+        replica
+            .as_ref()
+            .map_or_else(|| Ok("unknown".to_owned()), version_of)
+    }
+}
+
+/// Returns the ID of a replica. A null version is no replica, because the next upload replaces it.
+fn version_of(response: &ApiResponse) -> Result<String, Failure> {
+    let id = response.header("x-amz-version-id");
+    if matches!(id, "" | "null") || id.len() > VERSION_ID_LEN_MAX {
+        let reason = "the target did not assign a valid version ID; check its versioning";
+        return Err(Failure::Denied(reason.to_owned()));
+    }
+    Ok(id.to_owned())
+}

@@ -1,0 +1,337 @@
+//! [`Replicator`]: keeps one link per remote target, and reports their status.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_types::replication::{
+    Amount, BucketStats, Gauge, NodeQueue, ReplicationMetrics, TransferRate,
+};
+use bytes::Bytes;
+use cluster_state::{
+    Bucket, ClusterState, IndexKey, RemoteTarget, ReplicationChange, State, TargetConfig,
+};
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rustls::ClientConfig;
+use s3_types::S3Error;
+use store::{Store, TargetId};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use types::Slot;
+
+use crate::backlog::Backlog;
+use crate::counters::{NodeReport, TargetReport};
+use crate::export::VersionDecryptor;
+use crate::link::{Link, Services};
+use crate::remote::{Remote, unusable};
+
+/// How often to check whether this node has become or stopped being the Raft leader.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time from the end of one scan to the start of the next, in milliseconds. It bounds the wait
+/// of a failed version for its next attempt.
+const SCAN_INTERVAL_MS: u64 = 24 * 3600 * 1000;
+
+/// Fetches the reports of the other live nodes for the bucket with this name.
+pub type FetchPeerReports =
+    Box<dyn Fn(String) -> BoxFuture<'static, Vec<NodeReport>> + Send + Sync>;
+
+/// The dependencies of a [`Replicator`].
+pub struct ReplicatorConfig {
+    /// The object store.
+    pub store: Arc<Store>,
+    /// Holds the rules and targets.
+    pub cluster_state: Arc<ClusterState>,
+    /// Reads encrypted versions.
+    pub decryptor: Box<dyn VersionDecryptor>,
+    /// The trust store for connections to targets.
+    pub tls: ClientConfig,
+    /// This node's address.
+    pub node: String,
+    /// Reaches the other nodes.
+    pub fetch_peer_reports: FetchPeerReports,
+}
+
+/// The outgoing replication of one node.
+pub struct Replicator {
+    services: Arc<Services>,
+    tls: ClientConfig,
+    fetch_peer_reports: FetchPeerReports,
+    started: Instant,
+    /// By target ID.
+    links: Mutex<BTreeMap<u64, RunningLink>>,
+}
+
+/// A link and its tasks, which stop when it is dropped.
+struct RunningLink {
+    link: Arc<Link>,
+    _health_checks: JoinSet<()>,
+    /// The number of the scan that this node runs, or that it has asked to be succeeded.
+    scan: Option<((u64, bool), JoinSet<()>)>,
+}
+
+/// Removes all links when [`Replicator::run`] is cancelled. The queue and the links would otherwise
+/// keep each other alive.
+struct StopGuard(Arc<Replicator>);
+
+impl Drop for StopGuard {
+    fn drop(&mut self) {
+        self.0.apply(&State::default());
+    }
+}
+
+fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    tasks.spawn(task);
+    tasks
+}
+
+impl Replicator {
+    /// Creates the replicator. It sends nothing until [`Self::run`] is polled.
+    pub fn new(config: ReplicatorConfig) -> Arc<Self> {
+        Arc::new(Self {
+            services: Arc::new(Services {
+                store: config.store,
+                cluster_state: config.cluster_state,
+                decryptor: config.decryptor,
+                node: config.node,
+            }),
+            tls: config.tls,
+            fetch_peer_reports: config.fetch_peer_reports,
+            started: Instant::now(),
+            links: Mutex::default(),
+        })
+    }
+
+    /// Follows the targets in the cluster state until it closes.
+    pub fn run(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut changes = self.services.cluster_state.watch_applied();
+            let _guard = StopGuard(Arc::clone(&self));
+            loop {
+                changes.mark_unchanged();
+                self.apply(&self.services.cluster_state.view());
+                let is_idle = self.links.lock().is_empty();
+                let pause = if is_idle {
+                    Duration::MAX
+                } else {
+                    POLL_INTERVAL
+                };
+                if let Ok(Err(_)) = timeout(pause, changes.changed()).await {
+                    return;
+                }
+            }
+        })
+    }
+
+    /// Starts, replaces and stops links and scans to match `state`.
+    fn apply(&self, state: &State) {
+        let (cluster_state, queue) = (&self.services.cluster_state, self.services.store.queue());
+        // Each node sends the keys of its leases, and gets their share of a bandwidth limit.
+        let leases = state
+            .leases
+            .iter()
+            .filter(|it| it.node == cluster_state.node());
+        let slots = leases.count().max(1) as u64;
+        let mut links = self.links.lock();
+        let mut unused = std::mem::take(&mut *links);
+        for (name, bucket) in state.buckets.find(IndexKey::HasReplication) {
+            for target in bucket.replication.iter().flat_map(|it| &it.targets) {
+                let running = match unused.remove(&target.id) {
+                    Some(running) if running.link.config == target.config => Some(running),
+                    previous => self.start_link((name, bucket), target, previous),
+                };
+                let Some(mut running) = running else { continue };
+                let share = |limit: u64| limit.saturating_mul(slots) / u64::from(Slot::COUNT);
+                let throttle = &running.link.meter.throttle;
+                throttle.set_limit(target.config.bandwidth.map(share));
+                running.schedule_scan(target, cluster_state.is_leader());
+                links.insert(target.id, running);
+            }
+        }
+        for id in unused.into_keys() {
+            queue.set_consumer(TargetId(id), None);
+        }
+    }
+
+    fn start_link(
+        &self,
+        (name, bucket): (&str, &Bucket),
+        target: &RemoteTarget,
+        previous: Option<RunningLink>,
+    ) -> Option<RunningLink> {
+        let log = |error: &s3_client::Error| {
+            tracing::error!(bucket = name, arn = target.arn, %error, "invalid remote target");
+        };
+        let link = Arc::new(Link {
+            services: Arc::clone(&self.services),
+            bucket: bucket.id(),
+            bucket_name: name.to_owned(),
+            target: target.id,
+            config: target.config.clone(),
+            remote: Remote::new(&target.config, &self.tls)
+                .inspect_err(log)
+                .ok()?,
+            meter: previous
+                .map(|it| Arc::clone(&it.link.meter))
+                .unwrap_or_default(),
+        });
+        link.meter.throttle.set_limit(target.config.bandwidth);
+        let queue = self.services.store.queue();
+        queue.set_consumer(TargetId(target.id), Some(Arc::<Link>::clone(&link)));
+        Some(RunningLink {
+            _health_checks: spawn(Arc::clone(&link).run_health_checks()),
+            link,
+            scan: None,
+        })
+    }
+
+    /// Checks that a target can receive the versions of a bucket, and returns whether it is plain
+    /// S3.
+    ///
+    /// # Errors
+    ///
+    /// Fails if either bucket is not versioned, if only the source has Object Lock, if the target
+    /// is in this deployment, or if it is unreachable or denies the credential.
+    pub fn check_target<'a>(
+        &'a self,
+        source: &'a Bucket,
+        config: &'a TargetConfig,
+    ) -> BoxFuture<'a, Result<bool, S3Error>> {
+        Box::pin(async move {
+            let remote = Remote::new(config, &self.tls).map_err(unusable)?;
+            let deployment = self.services.store.deployment().to_string();
+            remote.check(source, &deployment).await
+        })
+    }
+
+    /// Returns this node's counters for the targets of one bucket, or of all.
+    pub fn report(&self, bucket: Option<&str>) -> NodeReport {
+        let (state, now) = (self.services.cluster_state.view(), crate::now());
+        let queues = self.services.store.queue().stats().into_iter();
+        let queues: BTreeMap<_, _> = queues.map(|queue| (queue.target.0, queue)).collect();
+        let describe = |RunningLink { link, .. }: &RunningLink| {
+            let is_selected = bucket.is_none_or(|name| name == link.bucket_name);
+            let (_, target) = link.resolve(&state).filter(|_| is_selected)?;
+            let mut report = TargetReport {
+                bucket: link.bucket_name.clone(),
+                arn: target.arn.clone(),
+                is_scanning: target.running_scan().is_some(),
+                ..link.meter.counters.lock().report()
+            };
+            report.stats.limit_in_bits = link.config.bandwidth.unwrap_or(0);
+            if let Some(queue) = queues.get(&link.target) {
+                let oldest = queue.oldest.unwrap_or(now);
+                report.is_online &= !queue.is_unavailable;
+                report.stats.pending_replication_count = queue.pending;
+                report.stats.lag_seconds = now.as_secs().saturating_sub(oldest.as_secs());
+                report.stats.overflow_count = queue.dropped;
+            }
+            Some(report)
+        };
+        NodeReport {
+            node: self.services.node.clone(),
+            uptime: self.started.elapsed().as_secs(),
+            targets: self.links.lock().values().filter_map(describe).collect(),
+        }
+    }
+
+    /// Returns the reports of all nodes that respond.
+    pub fn cluster_reports<'a>(&'a self, bucket: &'a str) -> BoxFuture<'a, Vec<NodeReport>> {
+        Box::pin(async move {
+            let mut reports = (self.fetch_peer_reports)(bucket.to_owned()).await;
+            reports.push(self.report(Some(bucket)));
+            reports
+        })
+    }
+
+    /// Returns the counters of a bucket, summed over all nodes that respond.
+    pub fn metrics<'a>(&'a self, bucket: &'a str) -> BoxFuture<'a, ReplicationMetrics> {
+        Box::pin(async move {
+            let mut metrics = ReplicationMetrics {
+                uptime: self.started.elapsed().as_secs(),
+                ..ReplicationMetrics::default()
+            };
+            for report in self.cluster_reports(bucket).await {
+                let node = add_node(&mut metrics.curr_stats, report);
+                metrics.queue_stats.nodes.push(node);
+            }
+            metrics
+        })
+    }
+
+    /// Starts listing the versions below `prefix` that are not replicated, as lines of JSON.
+    ///
+    /// An empty `arn` selects all targets. If `is_verbose`, replicated versions are listed too.
+    pub fn list_backlog(
+        &self,
+        bucket: Bucket,
+        (prefix, arn): (String, String),
+        is_verbose: bool,
+    ) -> mpsc::Receiver<Bytes> {
+        let (sender, lines) = mpsc::channel(64);
+        let backlog = Backlog {
+            store: Arc::clone(&self.services.store),
+            bucket,
+            prefix,
+            arn,
+            is_verbose,
+        };
+        tokio::spawn(backlog.run(sender));
+        lines
+    }
+}
+
+impl RunningLink {
+    /// On the Raft leader, runs the target's scan, or requests the next one when that is due.
+    fn schedule_scan(&mut self, target: &RemoteTarget, is_leader: bool) {
+        let now_ms = crate::now().as_millis();
+        let is_due = |ended_ms: u64| now_ms.saturating_sub(ended_ms) >= SCAN_INTERVAL_MS;
+        let scan = target.scan.as_ref();
+        let Some(scan) = scan.filter(|scan| is_leader && scan.ended_ms.is_none_or(is_due)) else {
+            self.scan = None;
+            return;
+        };
+        let step = (scan.number, scan.ended_ms.is_some());
+        if self
+            .scan
+            .as_ref()
+            .is_some_and(|(running, _)| *running == step)
+        {
+            return;
+        }
+        let (link, scan, target) = (Arc::clone(&self.link), scan.clone(), target.id);
+        let task = async move {
+            if scan.ended_ms.is_none() {
+                return link.run_scan(scan).await;
+            }
+            let request = ReplicationChange::RequestScan { target, now_ms };
+            while link.propose(request.clone()).await.is_err() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        self.scan = Some((step, spawn(task)));
+    }
+}
+
+/// Adds a node's counters to those of the bucket, and returns its queue.
+fn add_node(stats: &mut BucketStats, report: NodeReport) -> NodeQueue {
+    let rate = |curr_rate| BTreeMap::from([("Total".to_owned(), TransferRate { curr_rate })]);
+    let (mut queued, mut total_rate, mut rates) = (Amount::default(), 0.0, BTreeMap::new());
+    for target in report.targets {
+        queued.count += target.stats.pending_replication_count;
+        total_rate += target.stats.current_bandwidth;
+        rates.insert(target.arn.clone(), rate(target.stats.current_bandwidth));
+        stats.total += &target.stats;
+        *stats.targets.entry(target.arn).or_default() += &target.stats;
+    }
+    stats.queued.curr += queued;
+    NodeQueue {
+        node_name: report.node,
+        uptime: report.uptime,
+        queue_stats: Gauge { curr: queued },
+        transfer_summary: rate(total_rate),
+        tgt_transfer_stats: rates,
+    }
+}

@@ -1,0 +1,167 @@
+//! The entries that replication puts into the durable queue.
+
+use std::sync::Arc;
+
+use cluster_state::{Bucket, ClusterState, IndexKey, RemoteTarget};
+use serde::{Deserialize, Serialize};
+use store::{
+    BacklogLimit, Change, ChangeKind, ChangeOrigin, NewEntry, ObjectMetadata, QueueRules, TargetId,
+    WhenFull,
+};
+use types::{BucketId, NanoTimestamp, RecordHeader, RetentionMode};
+
+use crate::status::{Version, matching_rule, replication_of};
+
+/// The payload of a queue entry. It is stored as JSON, so the names are permanent.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Task {
+    /// The ID of the version.
+    pub(crate) version: String,
+    pub(crate) cause: Cause,
+}
+
+/// The reason for a [`Task`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Cause {
+    /// The version or delete marker was created.
+    Created,
+    /// Its tags or lock were changed.
+    Changed,
+    /// A scan found that it lacks a receipt.
+    Scanned,
+    /// It was deleted.
+    Deleted(Deletion),
+}
+
+/// What the deletion of a replica needs to know about its source, which no longer exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deletion {
+    /// When the version was created, in Unix nanoseconds.
+    pub(crate) modified_ns: u64,
+    /// The end of its GOVERNANCE retention, in Unix milliseconds.
+    pub(crate) governed_until_ms: Option<u64>,
+    /// When that retention was last changed or removed, in Unix nanoseconds.
+    pub(crate) retention_changed_ns: Option<u64>,
+    /// When the version's legal hold was lifted, in Unix nanoseconds.
+    pub(crate) hold_lifted_ns: Option<u64>,
+}
+
+impl Deletion {
+    pub(crate) fn of(header: &RecordHeader, metadata: &ObjectMetadata) -> Self {
+        let (lock, changed) = (metadata.lock, metadata.changed);
+        let governed = lock
+            .retention
+            .filter(|it| it.mode == RetentionMode::Governance);
+        let retention_changed = changed.retention.filter(|_| governed == lock.retention);
+        let hold_lifted = changed.legal_hold.filter(|_| lock.legal_hold != Some(true));
+        Self {
+            modified_ns: header.precise_modified().as_nanos(),
+            governed_until_ms: governed.map(|it| it.until.as_millis()),
+            retention_changed_ns: retention_changed.map(NanoTimestamp::as_nanos),
+            hold_lifted_ns: hold_lifted.map(NanoTimestamp::as_nanos),
+        }
+    }
+}
+
+/// Selects the changes that are queued for remote targets.
+pub struct ReplicationRules {
+    cluster_state: Arc<ClusterState>,
+    limit: BacklogLimit,
+}
+
+impl ReplicationRules {
+    /// Creates the rules. Each node queues up to `entries_max` changes for each target.
+    pub fn new(cluster_state: &Arc<ClusterState>, entries_max: u64) -> Self {
+        Self {
+            cluster_state: Arc::clone(cluster_state),
+            limit: BacklogLimit {
+                entries_max,
+                when_full: WhenFull::Drop,
+            },
+        }
+    }
+}
+
+impl QueueRules for ReplicationRules {
+    fn has_rules(&self, bucket: BucketId) -> bool {
+        let state = self.cluster_state.view();
+        let bucket = state.buckets.by_id(bucket);
+        bucket.is_some_and(|(_, bucket)| bucket.replication.is_some())
+    }
+
+    fn entries_for(&self, change: &Change<'_>) -> Vec<NewEntry> {
+        let state = self.cluster_state.view();
+        let Some((_, bucket)) = state.buckets.by_id(change.bucket) else {
+            return Vec::new();
+        };
+        let entry = |target: &RemoteTarget| {
+            let task = Task {
+                cause: cause_of(change, bucket, target)?,
+                version: change.header.version.to_string(),
+            };
+            Some(NewEntry {
+                target: TargetId(target.id),
+                payload: serde_json::to_vec(&task).ok()?.into(),
+                limit: self.limit,
+            })
+        };
+        let targets = bucket.replication.iter().flat_map(|it| &it.targets);
+        targets.filter_map(entry).collect()
+    }
+
+    fn target_name(&self, TargetId(id): TargetId) -> Option<String> {
+        let state = self.cluster_state.view();
+        let mut buckets = state.buckets.find(IndexKey::HasReplication);
+        buckets.find_map(|(_, bucket)| Some(bucket.replication.as_ref()?.target(id)?.arn.clone()))
+    }
+}
+
+/// Returns why a change is queued for a target, or `None` if it is not.
+fn cause_of(change: &Change<'_>, bucket: &Bucket, target: &RemoteTarget) -> Option<Cause> {
+    let none = ObjectMetadata::default();
+    let metadata = change.metadata.unwrap_or(&none);
+    let is_local = matches!(
+        change.context.origin,
+        ChangeOrigin::Client | ChangeOrigin::Import
+    );
+    let version = Version::new(bucket, change.key, change.header, metadata);
+    match change.kind {
+        ChangeKind::Created | ChangeKind::DeleteMarkerCreated => {
+            let is_expiry = change.context.origin == ChangeOrigin::Lifecycle;
+            let rule = version.rule(target);
+            rule.filter(|_| !is_expiry && !change.header.is_replica())?;
+            Some(Cause::Created)
+        }
+        ChangeKind::TagsChanged | ChangeKind::RetentionChanged | ChangeKind::LegalHoldChanged => {
+            // A change that arrives from one replica is passed on to the others, and renews the
+            // receipts. It goes no further, because there it arrives at a replica.
+            let is_sent_back = version.rule(target)?.rule.replica_modifications && is_local;
+            (!change.header.is_replica() || is_sent_back).then_some(Cause::Changed)
+        }
+        ChangeKind::ReplicationRequested(id) => (id == target.id).then_some(Cause::Scanned),
+        ChangeKind::VersionDeleted => {
+            let replication = replication_of(bucket, change.key).filter(|_| is_local)?;
+            let tags = &metadata.tags;
+            let active = matching_rule(replication, target, change.key, tags)?;
+            let deletion = Deletion::of(change.removed?, metadata);
+            let is_sent = active.rule.deletes && !target.config.is_plain_s3;
+            is_sent.then_some(Cause::Deleted(deletion))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Entries outlive an update of the server.
+    #[test]
+    fn stored_tasks_stay_readable() {
+        let deleted = r#"{"Deleted":{"modified_ns":1,"governed_until_ms":3,"retention_changed_ns":4,"hold_lifted_ns":2}}"#;
+        for cause in [r#""Created""#, r#""Changed""#, r#""Scanned""#, deleted] {
+            let stored = format!(r#"{{"version":"null","cause":{cause}}}"#);
+            let task: Task = serde_json::from_str(&stored).unwrap();
+            assert_eq!(serde_json::to_string(&task).unwrap(), stored);
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Connects outgoing bucket replication to the node's keys, trust store and peers.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use cluster_state::ClusterState;
+use kms::Keyring;
+use proto::admin::ReplicationReportRequest;
+use replication::{Replicator, ReplicatorConfig};
+use s3_api::ReplicationDecryptor;
+use store::Store;
+
+use crate::node_admin_client::NodeAdminClient;
+
+/// Creates the replicator of the node with the address `node`. It trusts the system's CAs and those
+/// in `ca_paths`.
+pub fn new_replicator(
+    (cluster_state, store, keyring): (&Arc<ClusterState>, &Arc<Store>, &Arc<Keyring>),
+    admin_client: Option<NodeAdminClient>,
+    node: &str,
+    ca_paths: &[PathBuf],
+) -> Arc<Replicator> {
+    Replicator::new(ReplicatorConfig {
+        store: Arc::clone(store),
+        cluster_state: Arc::clone(cluster_state),
+        decryptor: Box::new(ReplicationDecryptor::new(store, cluster_state, keyring)),
+        tls: server_certs::trust::client_config(ca_paths),
+        node: node.to_owned(),
+        fetch_peer_reports: Box::new(move |bucket| {
+            let client = admin_client.clone();
+            Box::pin(async move {
+                let Some(client) = client else {
+                    return Vec::new();
+                };
+                let responses = client.broadcast(ReplicationReportRequest { bucket }).await;
+                let documents = responses.into_iter().filter_map(|(_, result)| result.ok());
+                let reports = documents.filter_map(|it| serde_json::from_slice(&it.json).ok());
+                reports.collect()
+            })
+        }),
+    })
+}

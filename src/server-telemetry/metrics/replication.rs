@@ -1,0 +1,51 @@
+//! The metrics of outgoing bucket replication. Each node reports the keys that it has leased.
+
+use prometheus::proto::MetricType::{self, COUNTER, GAUGE};
+use replication::TargetReport;
+
+use crate::metrics::page::{Page, sample};
+
+/// The name, type, description and value of a metric.
+type Family = (
+    &'static str,
+    MetricType,
+    &'static str,
+    fn(&TargetReport) -> u64,
+);
+
+#[rustfmt::skip]
+const FAMILIES: [Family; 14] = [
+    ("minio_bucket_replication_sent_count", COUNTER, "Changes replicated to the target.", |it| it.stats.replication_count),
+    ("minio_bucket_replication_sent_bytes", COUNTER, "Bytes of the versions sent to the target.", |it| it.stats.completed_replication_size),
+    ("minio_bucket_replication_total_failed_count", COUNTER, "Failed attempts.", |it| it.stats.failed.totals.count),
+    ("minio_bucket_replication_total_failed_bytes", COUNTER, "Bytes of failed attempts.", |it| it.stats.failed.totals.bytes),
+    ("minio_bucket_replication_last_minute_failed_count", GAUGE, "Failed attempts in the last minute.", |it| it.stats.failed.last_minute.count),
+    ("minio_bucket_replication_last_minute_failed_bytes", GAUGE, "Bytes of failed attempts in the last minute.", |it| it.stats.failed.last_minute.bytes),
+    ("minio_bucket_replication_last_hour_failed_count", GAUGE, "Failed attempts in the last hour.", |it| it.stats.failed.last_hour.count),
+    ("minio_bucket_replication_last_hour_failed_bytes", GAUGE, "Bytes of failed attempts in the last hour.", |it| it.stats.failed.last_hour.bytes),
+    ("minio_bucket_replication_latency_ms", GAUGE, "Average response time of the target's health checks.", |it| it.latency.avg / 1_000_000),
+    ("sarsen_bucket_replication_backlog_count", GAUGE, "Changes queued for the target.", |it| it.stats.pending_replication_count),
+    ("sarsen_bucket_replication_lag_seconds", GAUGE, "Age of the oldest queued change.", |it| it.stats.lag_seconds),
+    ("sarsen_bucket_replication_overflow_total", COUNTER, "Changes that did not fit into the queue.", |it| it.stats.overflow_count),
+    ("sarsen_bucket_replication_target_online", GAUGE, "1 if this node reaches the target.", |it| it.is_online.into()),
+    ("sarsen_bucket_replication_scan_running", GAUGE, "1 while a scan looks for versions that the target lacks.", |it| it.is_scanning.into()),
+];
+
+/// Writes the metrics of the targets of one bucket, or of all.
+pub(super) fn write(page: &mut Page, targets: &[TargetReport], bucket: Option<&str>) {
+    for (name, kind, help, value) in FAMILIES {
+        let is_selected = |it: &&TargetReport| bucket.is_none_or(|name| name == it.bucket);
+        let to_sample = |it: &TargetReport| {
+            sample(
+                &[("bucket", &it.bucket), ("targetArn", &it.arn)],
+                value(it) as f64,
+            )
+        };
+        page.family(
+            name,
+            kind,
+            help,
+            targets.iter().filter(is_selected).map(to_sample),
+        );
+    }
+}
