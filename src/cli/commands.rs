@@ -21,6 +21,7 @@ mod mirror;
 mod objects;
 mod od;
 mod quota;
+mod replicate;
 mod retention;
 mod rm;
 mod selection;
@@ -206,6 +207,9 @@ pub(crate) enum Command {
     Event(event::EventCommand),
     /// Print the events of a bucket, or of all buckets, as they happen.
     Watch(watch::WatchArgs),
+    /// Manage the replication of a bucket to other servers.
+    #[command(subcommand)]
+    Replicate(Box<replicate::ReplicateCommand>),
     /// Manage batch key rotation jobs.
     #[command(subcommand)]
     Batch(batch::BatchCommand),
@@ -304,6 +308,7 @@ impl Command {
             Self::Event(subcommand) => subcommand.run(&session).await,
             Self::Watch(watch) => watch.run(&session).await,
             Self::Batch(subcommand) => subcommand.run(&session).await,
+            Self::Replicate(subcommand) => subcommand.run(&session).await,
             Self::Quota(subcommand) => subcommand.run(&session).await,
             Self::Ready(ready) => ready.run(&session).await,
             Self::Ping(ping) => ping.run(&session).await,

@@ -138,6 +138,7 @@ impl RbArgs {
             };
             for bucket in buckets {
                 if self.force {
+                    super::replicate::check_keeps_replicas(session, &bucket.to_string()).await?;
                     match empty_bucket(&client, &bucket).await {
                         Err(error) if error.code() == "NoSuchBucket" => continue,
                         emptied => emptied?,

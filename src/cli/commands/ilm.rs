@@ -266,7 +266,7 @@ fn status(is_enabled: bool) -> &'static str {
     if is_enabled { "Enabled" } else { "Disabled" }
 }
 
-fn random_id() -> Result<String, Error> {
+pub(super) fn random_id() -> Result<String, Error> {
     let mut bytes = [0; 10];
     getrandom::fill(&mut bytes).map_err(|error| std::io::Error::other(error.to_string()))?;
     Ok(hex::encode(bytes))

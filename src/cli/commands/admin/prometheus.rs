@@ -103,7 +103,7 @@ pub(crate) enum MetricGroup {
     Debug,
     /// Bucket notifications (version 3). Empty in Sarsen.
     Notification,
-    /// Replication (version 3). Empty in Sarsen.
+    /// Replication (version 3). Needs --bucket.
     Replication,
 }
 

@@ -1,0 +1,266 @@
+//! `replicate status`, `replicate resync` and `replicate backlog`.
+
+use std::time::Duration;
+
+use admin_types::replication::{
+    BucketTarget, DiffEntry, RecentFailure, ReplicationMetrics, ResyncInfo, ResyncTarget,
+    TargetStats,
+};
+use clap::{Args, Subcommand};
+use http::Method;
+use s3_client::parse_document;
+use serde_json::json;
+
+use super::Source;
+use crate::commands::ilm::random_id;
+use crate::error::Error;
+use crate::output::format_size;
+use crate::session::Session;
+
+/// Subcommands of `replicate resync`.
+#[derive(Subcommand)]
+pub(crate) enum ResyncCommand {
+    /// Start a resync.
+    Start {
+        /// ARN of the target. Required if the bucket has several.
+        #[arg(
+            long,
+            value_name = "ARN",
+            default_value = "",
+            hide_default_value = true
+        )]
+        remote_bucket: String,
+        /// Only check the versions that are older than this, such as 7d10h.
+        #[arg(long, value_name = "DURATION", value_parser = parse_age)]
+        older_than: Option<Duration>,
+        /// ALIAS/BUCKET.
+        path: String,
+    },
+    /// Show the progress of a resync, or of the replication of existing objects.
+    Status {
+        /// ARN of the target (default: all).
+        #[arg(
+            long,
+            value_name = "ARN",
+            default_value = "",
+            hide_default_value = true
+        )]
+        remote_bucket: String,
+        /// ALIAS/BUCKET.
+        path: String,
+    },
+}
+
+/// Arguments of `replicate backlog`.
+#[derive(Args)]
+pub(crate) struct BacklogArgs {
+    /// Scan the bucket for all versions that are not replicated.
+    #[arg(long, short = 'a')]
+    full: bool,
+    /// With --full, only report the target with this ARN.
+    #[arg(long, requires = "full")]
+    arn: Option<String>,
+    /// With --full, include the versions that are replicated.
+    #[arg(long, short, requires = "full")]
+    verbose: bool,
+    /// Only report the recent failures of this node.
+    #[arg(long, short, value_name = "NODE", default_value = "all")]
+    nodes: String,
+    /// ALIAS/BUCKET[/PREFIX].
+    path: String,
+}
+
+fn parse_age(text: &str) -> Result<Duration, String> {
+    types::parse_duration(text).ok_or_else(|| "expected a duration such as 7d10h".to_owned())
+}
+
+fn format_rate(bytes_per_second: f64) -> String {
+    let bytes = Duration::try_from_secs_f64(bytes_per_second)
+        .unwrap_or_default()
+        .as_secs();
+    format!("{}/s", format_size(bytes))
+}
+
+pub(super) async fn show(session: &Session, path: &str, by_node: bool) -> Result<(), Error> {
+    let source = Source::resolve(session, path)?;
+    let json = source
+        .fetch_json(&source.request(Method::GET, "replication-metrics", "2"))
+        .await?;
+    let metrics: ReplicationMetrics = parse_document("replication-metrics", &json)?;
+    let (targets, targets_json) = source.fetch_targets().await?;
+    let mut sections = Vec::new();
+    for target in targets.iter().filter(|_| !by_node) {
+        let stats = metrics.curr_stats.targets.get(&target.arn).cloned();
+        sections.push(format_target(target, &stats.unwrap_or_default()));
+    }
+    for node in metrics.queue_stats.nodes.iter().filter(|_| by_node) {
+        let rate = node
+            .transfer_summary
+            .get("Total")
+            .map_or(0.0, |it| it.curr_rate);
+        let (name, queued, rate) = (
+            &node.node_name,
+            node.queue_stats.curr.count,
+            format_rate(rate),
+        );
+        sections.push(format!(
+            "{name}\n  Queued:         {queued} changes\n  Transfer Rate:  {rate}"
+        ));
+    }
+    let record = json!({
+        "op": "status", "url": path, "replicationstats": json, "remoteTargets": targets_json,
+    });
+    session.output.print(record, sections.join("\n\n"))
+}
+
+fn format_target(target: &BucketTarget, stats: &TargetStats) -> String {
+    let (sent, failed) = (format_size(stats.completed_replication_size), &stats.failed);
+    let limit = match target.bandwidth_limit {
+        0 => String::new(),
+        limit => format!(" (limit: {}/s)", format_size(limit)),
+    };
+    let link = if target.is_online {
+        "online"
+    } else {
+        "offline"
+    };
+    let downtime = Duration::from_nanos(target.total_downtime).as_secs();
+    let (minute, hour, total) = (
+        failed.last_minute.count,
+        failed.last_hour.count,
+        failed.totals.count,
+    );
+    let (queued, lag) = (stats.pending_replication_count, stats.lag_seconds);
+    let rows = [
+        (
+            "Replicated:",
+            format!("{} changes ({sent})", stats.replication_count),
+        ),
+        ("Queued:", format!("{queued} changes (oldest: {lag}s)")),
+        (
+            "Transfer Rate:",
+            format_rate(stats.current_bandwidth) + &limit,
+        ),
+        ("Latency:", format!("{}ms", target.latency.avg / 1_000_000)),
+        ("Link:", format!("{link} (total downtime: {downtime}s)")),
+        (
+            "Errors:",
+            format!("{minute} in last 1 minute; {hour} in last 1hr; {total} since uptime"),
+        ),
+        ("Last Error:", stats.last_error.clone()),
+    ];
+    let rows = rows.iter().filter(|(_, value)| !value.is_empty());
+    let rows: Vec<_> = rows
+        .map(|(name, value)| format!("  {name:<16}{value}"))
+        .collect();
+    format!(
+        "{}/{}\n{}",
+        target.endpoint,
+        target.target_bucket,
+        rows.join("\n")
+    )
+}
+
+impl ResyncCommand {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Error> {
+        let (Self::Start {
+            path,
+            remote_bucket: arn,
+            ..
+        }
+        | Self::Status {
+            path,
+            remote_bucket: arn,
+        }) = &self;
+        let source = Source::resolve(session, path)?;
+        let (op, mut request) = match &self {
+            Self::Status { .. } => (
+                "status",
+                source.request(Method::GET, "replication-reset-status", ""),
+            ),
+            Self::Start { older_than, .. } => {
+                let request = source.request(Method::PUT, "replication-reset", "");
+                let age = format!("{}s", older_than.unwrap_or_default().as_secs());
+                (
+                    "start",
+                    request
+                        .query("older-than", &age)
+                        .query("reset-id", &random_id()?),
+                )
+            }
+        };
+        if !arn.is_empty() {
+            request = request.query("arn", arn);
+        }
+        let json = source.fetch_json(&request).await?;
+        let info: ResyncInfo = parse_document("replication-reset", &json)?;
+        let text = match (&self, info.target.first()) {
+            (Self::Start { .. }, Some(target)) => {
+                format!(
+                    "Replication reset started for {path} with ID {}",
+                    target.reset_id
+                )
+            }
+            _ => {
+                let targets: Vec<_> = info.target.iter().map(format_resync).collect();
+                format!("Resync status summary:\n{}", targets.join("\n"))
+            }
+        };
+        let record = json!({ "op": op, "url": path, "resyncInfo": json, "targetArn": arn });
+        session.output.print(record, text)
+    }
+}
+
+fn format_resync(target: &ResyncTarget) -> String {
+    let amount = |count, bytes| format!("{count} versions ({})", format_size(bytes));
+    format!(
+        "{}\n  Status:      {}\n  Examined:    {} versions\n  Replicated:  {}\n  Failed:      {}",
+        target.arn,
+        target.resync_status,
+        target.scanned_count,
+        amount(target.replication_count, target.completed_replication_size),
+        amount(
+            target.failed_replication_count,
+            target.failed_replication_size
+        ),
+    )
+}
+
+impl BacklogArgs {
+    pub(super) async fn run(self, session: &Session) -> Result<(), Error> {
+        let source = Source::resolve(session, &self.path)?;
+        let request = match self.full {
+            false => source
+                .admin(Method::GET, "replication/mrf")
+                .query("node", &self.nodes),
+            true => (source.admin(Method::POST, "replication/diff"))
+                .query("prefix", &source.prefix)
+                .query("arn", self.arn.as_deref().unwrap_or_default())
+                .query("verbose", &self.verbose.to_string()),
+        };
+        let mut lines = request.stream_json().await?;
+        while let Some(record) = lines.next().await? {
+            let line = if self.full {
+                let entry: DiffEntry = parse_document("replication/diff", &record)?;
+                if !entry.error.is_empty() {
+                    return Err(Error::Usage(format!(
+                        "the listing is incomplete: {}",
+                        entry.error
+                    )));
+                }
+                let kind = if entry.is_delete_marker { "DEL" } else { "PUT" };
+                let (time, status, id) = (entry.last_modified, entry.r_status, entry.version_id);
+                format!("{time} {status:<9} {id} {kind} {}", entry.object)
+            } else {
+                let failure: RecentFailure = parse_document("replication/mrf", &record)?;
+                if !failure.object.starts_with(&source.prefix) {
+                    continue;
+                }
+                let (node, id, key) = (failure.node_name, failure.version_id, failure.object);
+                format!("{node} {id} {key}: {}", failure.reason)
+            };
+            session.output.print(record, line)?;
+        }
+        Ok(())
+    }
+}
