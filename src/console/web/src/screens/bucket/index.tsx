@@ -10,6 +10,7 @@ import { Events } from "./events";
 import { General } from "./general";
 import { Lifecycle } from "./lifecycle";
 import { BucketPolicy } from "./policy";
+import { Replication } from "./replication";
 import { Uploads } from "./uploads";
 
 const currentBucket = () => route.value.query.bucket ?? "";
@@ -21,6 +22,7 @@ const TABS: Tab[] = [
   { id: "cors", label: "CORS", view: () => <Cors bucket={currentBucket()} /> },
   { id: "lifecycle", label: "Lifecycle", view: () => <Lifecycle bucket={currentBucket()} /> },
   { id: "events", label: "Events", view: () => <Events bucket={currentBucket()} /> },
+  { id: "replication", label: "Replication", view: () => <Replication bucket={currentBucket()} /> },
   { id: "uploads", label: "Incomplete uploads", view: () => <Uploads bucket={currentBucket()} /> },
 ];
 

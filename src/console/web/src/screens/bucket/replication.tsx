@@ -1,0 +1,336 @@
+import { Copy, Pencil, Plus, RefreshCw, Trash2 } from "lucide-preact";
+import { useState } from "preact/hooks";
+import {
+  ALIAS,
+  command,
+  formatBytes,
+  formatCount,
+  formatDuration,
+  plural,
+  visible,
+} from "../../format";
+import {
+  Async,
+  Button,
+  Card,
+  Checkbox,
+  Empty,
+  Facts,
+  FormDialog,
+  IconButton,
+  Notice,
+  PairsEditor,
+  Status,
+  Table,
+  TextField,
+  confirmAction,
+  openDialog,
+  useQuery,
+} from "../../ui";
+import { option } from "../common/commands";
+import { toggle, useFields } from "../common/fields";
+import { EnabledStatus, Intro } from "../common/layout";
+import {
+  KINDS,
+  type Kind,
+  type Rule,
+  type Scan,
+  type Target,
+  type TargetStats,
+  addTarget,
+  changeRules,
+  fetchOverview,
+  fetchRules,
+  removeUnusedTarget,
+  setBandwidth,
+  startResync,
+} from "./replication-rules";
+
+const REFRESH_MS = 3000;
+const MIB = 1 << 20;
+
+const describeTarget = (target?: Target) =>
+  target ? `${target.endpoint}/${target.targetbucket}` : "";
+
+export function Replication({ bucket }: { bucket: string }) {
+  const query = useQuery((signal) => fetchOverview(bucket, signal), [bucket], {
+    refreshMs: REFRESH_MS,
+  });
+  const add = () => openDialog(<RuleDialog bucket={bucket} rules={query.data?.rules ?? []} />);
+  return (
+    <>
+      <Intro text="Copies changes to a bucket on Sarsen, MinIO or another S3 server, in the background. Both buckets need versioning.">
+        <Button variant="primary" icon={Plus} onClick={add}>
+          Add rule
+        </Button>
+      </Intro>
+      <Async query={query}>
+        {({ rules, targets, stats, scans }) => (
+          <>
+            <RuleTable bucket={bucket} rules={rules} targets={targets} />
+            {targets.map((target) => (
+              <TargetCard
+                key={target.arn}
+                bucket={bucket}
+                target={target}
+                stats={stats[target.arn]}
+                scan={scans.find((scan) => scan.arn === target.arn)}
+              />
+            ))}
+          </>
+        )}
+      </Async>
+    </>
+  );
+}
+
+function RuleTable({
+  bucket,
+  rules,
+  targets,
+}: {
+  bucket: string;
+  rules: Rule[];
+  targets: Target[];
+}) {
+  const targetOf = (rule: Rule) => targets.find((target) => target.arn === rule.arn);
+  const edit = (rule: Rule) =>
+    openDialog(<RuleDialog bucket={bucket} rules={rules} stored={rule} target={targetOf(rule)} />);
+  const remove = ({ id, arn }: Rule) =>
+    confirmAction({
+      title: "Remove this rule?",
+      message: `${visible(id)} stops replicating, and its queued changes are discarded. Existing replicas are kept.`,
+      submitLabel: "Remove rule",
+      success: "Rule removed",
+      command: command("replicate", "rm", "--id", id, `${ALIAS}/${bucket}`),
+      onSubmit: async () => {
+        const kept = await changeRules(bucket, (all) => all.filter((rule) => rule.id !== id));
+        if (kept.length) await removeUnusedTarget(bucket, arn, kept);
+      },
+    });
+  const describeFilter = ({ prefix, tags }: Rule) =>
+    visible(
+      [prefix && `${prefix}*`, ...tags.map((tag) => `${tag.key}=${tag.value}`)]
+        .filter(Boolean)
+        .join(", "),
+    ) || "All objects";
+  return (
+    <Table
+      label="Replication rules"
+      rows={rules}
+      rowKey={(rule) => rule.id}
+      empty={<Empty icon={Copy} title="No replication rules" />}
+      columns={[
+        { header: "Name", cell: (rule) => visible(rule.id) },
+        { header: "Status", cell: (rule) => <EnabledStatus enabled={rule.enabled} /> },
+        { header: "Priority", cell: (rule) => rule.priority, optional: true },
+        { header: "Applies to", cell: describeFilter, optional: true },
+        { header: "Target", cell: (rule) => describeTarget(targetOf(rule)), optional: true },
+        {
+          header: "",
+          cell: (rule) => (
+            <>
+              <IconButton
+                icon={Pencil}
+                label={`Edit ${visible(rule.id)}`}
+                onClick={() => edit(rule)}
+              />
+              <IconButton
+                icon={Trash2}
+                label={`Remove ${visible(rule.id)}`}
+                onClick={() => remove(rule)}
+              />
+            </>
+          ),
+        },
+      ]}
+    />
+  );
+}
+
+function TargetCard(props: { bucket: string; target: Target; stats?: TargetStats; scan?: Scan }) {
+  const { bucket, target, stats, scan } = props;
+  const resync = () =>
+    confirmAction({
+      title: "Start a resync?",
+      message: `Every version is looked up at ${describeTarget(target)}, and sent if it is missing.`,
+      submitLabel: "Start resync",
+      success: "Resync started",
+      command: command(
+        "replicate",
+        "resync",
+        "start",
+        "--remote-bucket",
+        target.arn,
+        `${ALIAS}/${bucket}`,
+      ),
+      onSubmit: () => startResync(bucket, target.arn),
+    });
+  const limit = target.bandwidthlimit ? ` of ${formatBytes(target.bandwidthlimit)}/s` : "";
+  return (
+    <Card
+      title={describeTarget(target)}
+      description={
+        target.plainS3 && "Plain S3: replicas get new version IDs, and versions are never deleted."
+      }
+      actions={
+        scan && (
+          <Button icon={RefreshCw} onClick={resync}>
+            Resync
+          </Button>
+        )
+      }
+    >
+      {stats?.lastError && (
+        <Notice tone="warning" title="Latest error">
+          {stats.lastError}
+        </Notice>
+      )}
+      <Facts
+        items={[
+          [
+            "Link",
+            <Status tone={target.isOnline ? "ok" : "danger"}>
+              {target.isOnline ? "Online" : "Offline"}
+            </Status>,
+          ],
+          ["Queued", stats && plural(stats.pendingReplicationCount, "change")],
+          ["Lag", stats && stats.lagSeconds > 0 && formatDuration(stats.lagSeconds)],
+          [
+            "Replicated since restart",
+            stats &&
+              `${plural(stats.replicationCount, "change")}, ${formatBytes(stats.completedReplicationSize)}`,
+          ],
+          [
+            "Transfer rate",
+            stats && `${formatBytes(Math.round(stats.currentBandwidth))}/s${limit}`,
+          ],
+          ["Failures in the last hour", stats && formatCount(stats.failed.lastHour.count)],
+          [
+            "Latest scan",
+            scan &&
+              `${scan.resyncStatus}: ${formatCount(scan.scannedCount)} examined, ` +
+                `${formatCount(scan.replicationCount)} replicated, ${formatCount(scan.failedReplicationCount)} failed`,
+          ],
+        ]}
+      />
+    </Card>
+  );
+}
+
+/** Adds a rule together with its remote target, or edits a rule and its bandwidth limit. */
+function RuleDialog(props: { bucket: string; rules: Rule[]; stored?: Rule; target?: Target }) {
+  const { bucket, rules, stored, target } = props;
+  const storedLimit = target?.bandwidthlimit ? String(target.bandwidthlimit / MIB) : "";
+  const [fields, bind] = useFields({
+    id: stored?.id ?? "",
+    priority: stored?.priority ?? String(Math.max(0, ...rules.map((rule) => +rule.priority)) + 1),
+    prefix: stored?.prefix ?? "",
+    url: "",
+    remoteBucket: bucket,
+    accessKey: "",
+    secretKey: "",
+    limit: storedLimit,
+  });
+  const [tags, setTags] = useState(stored?.tags ?? []);
+  const [selected, setSelected] = useState(stored?.kinds ?? (Object.keys(KINDS) as Kind[]));
+  const [enabled, setEnabled] = useState(stored?.enabled ?? true);
+  // Delete markers have no tags.
+  const isAvailable = (kind: Kind) => kind !== "delete-marker" || tags.length === 0;
+  const kinds = selected.filter(isAvailable);
+  const { id, priority, prefix } = fields;
+  const rule = { arn: "", storageClass: "", ...stored, id, priority, prefix, tags, kinds, enabled };
+  const limit = Math.round(+fields.limit * MIB);
+  const save = async () => {
+    if (stored) {
+      if (target && fields.limit !== storedLimit) await setBandwidth(bucket, target, limit);
+      return changeRules(bucket, (all) =>
+        all.map((other) => (other.id === stored.id ? rule : other)),
+      );
+    }
+    const arn = await addTarget(bucket, { ...fields, bucket: fields.remoteBucket, limit });
+    return changeRules(bucket, (all) => [...all, { ...rule, arn }]).catch(async (error) => {
+      await removeUnusedTarget(bucket, arn, await fetchRules(bucket));
+      throw error;
+    });
+  };
+  const remote = fields.url
+    .replace(/\/*$/, "")
+    .replace("://", `://${fields.accessKey}:SECRET_KEY@`);
+  const addCommand = command(
+    "replicate",
+    "add",
+    `${ALIAS}/${bucket}${prefix && `/${prefix}`}`,
+    ...option("remote-bucket", `${remote}/${fields.remoteBucket}`),
+    ...option("id", id),
+    ...option("priority", priority),
+    ...option("tags", tags.map((tag) => `${tag.key}=${tag.value}`).join("&")),
+    ...option("bandwidth", limit > 0 && String(limit)),
+    `--replicate=${kinds.join(",")}`,
+    !enabled && "--disable",
+  );
+  return (
+    <FormDialog
+      title={stored ? "Edit rule" : "Add rule"}
+      wide
+      submitLabel="Save rule"
+      success="Rule saved"
+      command={stored ? undefined : addCommand}
+      onSubmit={save}
+    >
+      <div class="field-columns">
+        <TextField label="Name" required maxLength={255} {...bind("id")} />
+        <TextField label="Priority" type="number" min={0} required {...bind("priority")} />
+      </div>
+      <h3>Target</h3>
+      {!stored && (
+        <>
+          <div class="field-columns">
+            <TextField
+              label="Server URL"
+              type="url"
+              placeholder="https://s3.example.org"
+              required
+              {...bind("url")}
+            />
+            <TextField label="Target bucket" required {...bind("remoteBucket")} />
+          </div>
+          <div class="field-columns">
+            <TextField label="Access key" required autoComplete="off" {...bind("accessKey")} />
+            <TextField
+              label="Secret key"
+              type="password"
+              required
+              autoComplete="new-password"
+              {...bind("secretKey")}
+            />
+          </div>
+        </>
+      )}
+      <TextField
+        label="Bandwidth limit (MiB/s)"
+        type="number"
+        min={0}
+        step="any"
+        placeholder="None"
+        {...bind("limit")}
+      />
+      <h3>Applies to</h3>
+      <TextField label="Key prefix" placeholder="All keys" {...bind("prefix")} />
+      <PairsEditor noun="tag" pairs={tags} onChange={setTags} />
+      <div class="stack" role="group" aria-label="Also replicate">
+        <h3>Also replicate</h3>
+        {(Object.keys(KINDS) as Kind[]).filter(isAvailable).map((kind) => (
+          <Checkbox
+            key={kind}
+            label={KINDS[kind]}
+            checked={kinds.includes(kind)}
+            onChange={() => setSelected(toggle(selected, kind))}
+          />
+        ))}
+      </div>
+      <h3>Status</h3>
+      <Checkbox label="Enabled" checked={enabled} onChange={setEnabled} />
+    </FormDialog>
+  );
+}
