@@ -1,0 +1,53 @@
+"""The replication tab of a bucket. Effects are checked through S3."""
+
+import pytest
+from playwright.sync_api import expect
+
+from harness import PASSWORD, USER, Server, assert_error
+from harness.browser import run_shell
+from harness.object_lock import put_version
+from harness.replication import wait_equal, wait_idle
+from harness.s3 import versioned_bucket
+
+
+@pytest.fixture
+def target():
+    with Server(1) as server:
+        yield server
+
+
+def test_rule_is_added_resynced_and_removed(server, target, console):
+    s3, remote = server.client(), target.client()
+    bucket, replica = versioned_bucket(server, s3), versioned_bucket(target, remote)
+    version = put_version(s3, bucket, "logs/a")
+    console.goto(f"/bucket/replication?bucket={bucket}")
+    console.click("Add rule")
+    fields = {"Name": "offsite", "Server URL": server.endpoint, "Access key": USER, "Secret key": PASSWORD}
+    for label, value in {**fields, "Key prefix": "logs/", "Bandwidth limit (MiB/s)": "10"}.items():
+        console.fill(label, value)
+    console.click("Save rule")
+    console.expect_text("cannot be its own replication target")
+    console.fill("Server URL", target.endpoint)
+    console.fill("Target bucket", replica)
+    console.audit("bucket-replication-rule")
+    command = console.copy_command()
+    console.submit("Save rule")
+    expect(console.row("offsite")).to_contain_text(replica)
+    wait_equal((s3, bucket), (remote, replica))
+    wait_idle(server, bucket)
+    console.expect_text("Completed: 1 examined, 1 replicated")
+    console.audit("bucket-replication")
+
+    remote.delete_object(**{**version, "Bucket": replica})
+    console.click("Resync")
+    console.submit("Start resync")
+    wait_equal((s3, bucket), (remote, replica))
+    console.click("Edit offsite")
+    console.fill("Bandwidth limit (MiB/s)", "20")
+    console.submit("Save rule")
+    console.expect_text("of 20.0 MiB/s")
+    console.click("Remove offsite")
+    console.submit("Remove rule")
+    assert_error("ReplicationConfigurationNotFoundError", s3.get_bucket_replication, Bucket=bucket)
+    run_shell(server, command.replace("SECRET_KEY", PASSWORD))
+    assert s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]["Rules"][0]["ID"] == "offsite"
