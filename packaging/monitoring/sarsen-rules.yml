@@ -110,6 +110,16 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations: {summary: "Audit records for {{ $labels.target_id }} are queued on {{ $labels.server }}"}
+  - alert: SarsenReplicationLagging
+    expr: max by (bucket, targetArn) (sarsen_bucket_replication_lag_seconds) > 900
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "The replication of {{ $labels.bucket }} is more than 15 minutes behind"}
+  - alert: SarsenReplicationFailing
+    expr: max by (bucket, targetArn) (minio_bucket_replication_last_hour_failed_count) > 0
+    for: 90m
+    labels: {severity: warning}
+    annotations: {summary: "Changes to {{ $labels.bucket }} keep failing to replicate"}
   - alert: SarsenRolloutHalted
     expr: sarsen_cluster_rollout_state{state="halted"} == 1
     labels: {severity: warning}
