@@ -36,8 +36,8 @@ const CLIENT_NAME: &str = "sarsen";
 
 /// An authenticated connection. It is dropped after an error or a cancelled call.
 trait Connection: Send {
-    /// Sends a window as [`Transport::send`] does. If the broker rejects a group of messages
-    /// because of one of them, all of them may be reported as rejected.
+    /// Sends a window as [`Transport::send`] does. If the broker refuses a group of messages
+    /// because of one of them, all of them may be reported as refused.
     fn publish<'a>(&'a mut self, window: &'a [&Message])
     -> BoxFuture<'a, io::Result<Vec<Outcome>>>;
 
@@ -191,9 +191,9 @@ impl Transport for Broker {
         Box::pin(async move {
             let mut outcomes = self.publish(window).await?;
             let mut failure = None;
-            // A rejection is final only for a message that was sent alone.
+            // Finds the messages that were refused only because of another one.
             for (message, outcome) in window.iter().zip(&mut outcomes) {
-                if window.len() == 1 || !matches!(outcome, Err(SendError::Rejected(_))) {
+                if window.len() == 1 || !matches!(outcome, Err(SendError::Refused(_))) {
                     continue;
                 }
                 if failure.is_none() {
@@ -293,11 +293,22 @@ impl Format {
     }
 }
 
+enum NamespaceChange {
+    Replace,
+    Remove,
+    Keep,
+}
+
 impl Message {
-    /// Returns whether the event removes its object from a namespace. As in MinIO, a new delete
-    /// marker does not.
-    fn removes_entry(&self) -> bool {
-        self.event_name == "s3:ObjectRemoved:Delete"
+    /// Returns the event's effect on the entry of its object in the `namespace` format.
+    fn namespace_change(&self) -> NamespaceChange {
+        match self.event_name.as_str() {
+            // As in MinIO, a new delete marker does not remove the entry.
+            "s3:ObjectRemoved:Delete" => NamespaceChange::Remove,
+            // Reads are not ordered with changes, so they could restore a removed entry.
+            name if name.starts_with("s3:ObjectAccessed:") => NamespaceChange::Keep,
+            _ => NamespaceChange::Replace,
+        }
     }
 
     /// Returns the JSON document that databases store.

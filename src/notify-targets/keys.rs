@@ -204,7 +204,7 @@ const AMQP: &[SettingKey] = &[
         "mandatory",
         "off",
         "on|off",
-        "retry events that reach no queue; the broker discards them otherwise",
+        "events that reach no queue are retried with either value",
     ),
     key(
         "durable",

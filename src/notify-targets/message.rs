@@ -30,12 +30,13 @@ impl Message {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SendError {
     /// The target did not acknowledge the message, but may have received it. Retry later.
-    ///
-    /// This includes every failure that a change of configuration can fix, such as a wrong
-    /// password or a missing topic.
     #[error("{0}")]
     Unavailable(String),
-    /// The target does not accept this particular message, for example because of its size.
+    /// The target refused this particular message, for example because of its size. A change of
+    /// its configuration can fix that. Retry later, without delaying other keys.
+    #[error("{0}")]
+    Refused(String),
+    /// No configuration of the target can accept this message.
     #[error("{0}")]
     Rejected(String),
 }

@@ -72,9 +72,9 @@ impl Target {
 
     /// Sends messages, and returns one result for each: `Ok` if the target acknowledged it.
     ///
-    /// Messages with the same key are sent in order, and none is sent after an earlier one was
-    /// [`SendError::Unavailable`]. Other keys are sent concurrently. There is no order between
-    /// concurrent calls. The future may be dropped at any time.
+    /// Messages with the same key are sent in order, and none is sent after an earlier one that
+    /// must be retried. Other keys are sent concurrently. There is no order between concurrent
+    /// calls. The future may be dropped at any time.
     pub fn send<'a>(&'a self, batch: &'a [Message]) -> BoxFuture<'a, Vec<Result<(), SendError>>> {
         Box::pin(send_in_order(self.transport.as_ref(), batch))
     }
@@ -104,7 +104,7 @@ pub(crate) async fn send_in_order(transport: &dyn Transport, batch: &[Message]) 
             let outcome = blocked.get(message.key.as_str()).cloned();
             let outcome = outcome.or_else(|| sent.next());
             let outcome = outcome.unwrap_or_else(|| unavailable("no acknowledgement"));
-            if let Err(SendError::Unavailable(_)) = outcome {
+            if let Err(SendError::Unavailable(_) | SendError::Refused(_)) = outcome {
                 blocked.insert(&message.key, outcome.clone());
             }
             outcomes.push(outcome);

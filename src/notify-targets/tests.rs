@@ -42,11 +42,12 @@ fn messages(keys: &[&str]) -> Vec<Message> {
     keys.iter().enumerate().map(message).collect()
 }
 
-/// Returns one letter per result: delivered, unavailable or rejected.
+/// Returns one letter per result: delivered, unavailable, refused (`f`) or rejected.
 fn summarize(outcomes: &[Outcome]) -> String {
     let letter = |outcome: &Outcome| match outcome {
         Ok(()) => 'd',
         Err(SendError::Unavailable(_)) => 'u',
+        Err(SendError::Refused(_)) => 'f',
         Err(SendError::Rejected(_)) => 'r',
     };
     outcomes.iter().map(letter).collect()
@@ -104,7 +105,7 @@ fn invalid_webhook_settings_name_their_key() {
     }
 }
 
-/// Records its windows. Key `u` is unavailable, `r` is rejected, and `x` breaks the connection.
+/// Records its windows. Keys `u`, `f` and `r` have those results, and `x` breaks the connection.
 #[derive(Default)]
 struct ScriptedTransport(Mutex<Vec<String>>);
 
@@ -119,7 +120,8 @@ impl Transport for ScriptedTransport {
         let outcomes = keys.map(|key| match key {
             "x" => Err(io::Error::other("closed")),
             "u" => Ok(unavailable("full")),
-            "r" => Ok(Err(SendError::Rejected("large".to_owned()))),
+            "f" => Ok(Err(SendError::Refused("large".to_owned()))),
+            "r" => Ok(Err(SendError::Rejected("NUL".to_owned()))),
             _ => Ok(Ok(())),
         });
         Box::pin(std::future::ready(outcomes.collect()))
@@ -132,6 +134,7 @@ async fn a_key_is_sent_only_after_its_previous_message_is_settled() {
         ("a b a c b", "ab acb", "ddddd"),
         ("u a u a u u", "ua a", "ududuu"),
         ("r a r", "ra r", "rdr"),
+        ("f a f a", "fa a", "fdfd"),
         ("a a x a b", "a ax", "duuuu"),
     ] {
         let transport = ScriptedTransport::default();
@@ -215,12 +218,12 @@ async fn webhook_requests_match_minio() {
 }
 
 #[tokio::test]
-async fn only_statuses_about_the_event_reject_it() {
+async fn no_status_discards_an_event() {
     let (port, _requests) = serve().await;
     let target = webhook(&format!("endpoint=http://127.0.0.1:{port}")).unwrap();
     let keys = [204, 302, 400, 401, 404, 413, 422, 500].map(|status| format!("status-{status}"));
     let batch = messages(&keys.each_ref().map(String::as_str));
-    assert_eq!(summarize(&target.send(&batch).await), "duuuurru");
+    assert_eq!(summarize(&target.send(&batch).await), "dufuuffu");
 }
 
 #[tokio::test]

@@ -21,11 +21,13 @@ use crate::values::{Address, SettingError, Values, invalid, percent_decode};
 
 /// The maximum number of concurrent requests. Each has its own keep-alive connection.
 const REQUESTS_MAX: usize = 32;
-/// Statuses that concern one event. 400 is not among them: many servers return it for every
-/// request, for example when plain HTTP reaches their TLS port.
-const REJECTIONS: [StatusCode; 2] = [
-    StatusCode::PAYLOAD_TOO_LARGE,
-    StatusCode::UNPROCESSABLE_ENTITY,
+/// Client errors that concern the endpoint as a whole. The others may depend on the event.
+const ENDPOINT_ERRORS: [StatusCode; 5] = [
+    StatusCode::UNAUTHORIZED,
+    StatusCode::FORBIDDEN,
+    StatusCode::NOT_FOUND,
+    StatusCode::METHOD_NOT_ALLOWED,
+    StatusCode::TOO_MANY_REQUESTS,
 ];
 
 #[derive(Clone, PartialEq, Eq)]
@@ -139,9 +141,9 @@ impl Transport for Webhook {
             }
             let outcome = |status: Option<StatusCode>| match status {
                 Some(status) if status.is_success() => Ok(()),
-                Some(status) if REJECTIONS.contains(&status) => Err(SendError::Rejected(format!(
-                    "the webhook returned {status}"
-                ))),
+                Some(status) if status.is_client_error() && !ENDPOINT_ERRORS.contains(&status) => {
+                    Err(SendError::Refused(format!("the webhook returned {status}")))
+                }
                 Some(status) => unavailable(format!("the webhook returned {status}")),
                 None => unavailable(&failure),
             };

@@ -126,10 +126,10 @@ impl Courier {
     }
 }
 
-/// Returns the reason if the target was unavailable for the whole batch.
+/// Returns the reason if the whole batch must be retried.
 fn outage(results: &[Result<(), SendError>]) -> Option<&String> {
     let mut reasons = results.iter().map(|result| match result {
-        Err(SendError::Unavailable(reason)) => Some(reason),
+        Err(SendError::Unavailable(reason) | SendError::Refused(reason)) => Some(reason),
         Ok(()) | Err(SendError::Rejected(_)) => None,
     });
     let first = reasons.next().flatten();
@@ -169,8 +169,10 @@ impl QueueConsumer for Courier {
                         Err(SendError::Unavailable(reason)) if is_outage => {
                             DeliveryOutcome::Unavailable(reason)
                         }
-                        // The target accepted other events, which this one must not delay.
-                        Err(SendError::Unavailable(reason)) => DeliveryOutcome::Retry(reason),
+                        // The target is up, and this event must not delay others.
+                        Err(SendError::Unavailable(reason) | SendError::Refused(reason)) => {
+                            DeliveryOutcome::Retry(reason)
+                        }
                     },
                 )
             };

@@ -1,13 +1,14 @@
 """Bucket notifications from a server, built with the feature `brokers`, to real brokers."""
 
 import concurrent.futures
+import re
 import shutil
 import urllib.parse
 
 import pytest
 
 from harness import Server, assert_equal, wait_until
-from harness.brokers import PASSWORD, Kafka, Postgres, Redis
+from harness.brokers import PASSWORD, Kafka, Nats, Postgres, Redis
 from harness.cli import ALIAS, client
 
 DELIVERY_SECONDS = 180
@@ -67,7 +68,7 @@ def test_changes_reach_the_broker(server, broker, name, is_secure):
 def test_wrong_password_is_refused_at_configuration(server, broker, name):
     mc = client(server)
     code, _, error = mc.run(*config_set(broker, name, broker.secure_settings(name, "a-wrong-password")))
-    assert code != 0 and "auth" in error.lower() and "a-wrong-password" not in error, error
+    assert code != 0 and re.search("(?i)auth|WRONGPASS", error) and "a-wrong-password" not in error, error
     assert name not in mc("admin", "config", "export", ALIAS)
 
 
@@ -99,6 +100,24 @@ def test_no_event_is_missing_after_an_outage_and_a_server_crash(server, broker, 
             broker.start()
         finish(write(range(21, 26)))
     assert_received(broker, name, {key: list(range(1, 26)) for key in keys})
+
+
+def test_refused_event_is_delivered_once_the_limit_is_raised(server, brokers, name):
+    nats = brokers(Nats)
+    client(server)(*config_set(nats, name, nats.settings(name)))
+    bucket, s3 = create_bucket(server, nats, name), server.client()
+    with nats.connect() as call:
+        stream = call(f"STREAM.INFO.{name}")["config"]
+        assert "error" not in call(f"STREAM.UPDATE.{name}", **{**stream, "max_msg_size": 2000})
+    s3.put_object(Bucket=bucket, Key="large", Body=b"a", Metadata={"padding": "x" * 1500})
+    wait_until(
+        "the refusal is reported", lambda: "message size" in client(server)("admin", "event", "status", ALIAS), 60
+    )
+    s3.put_object(Bucket=bucket, Key="small", Body=b"a")
+    assert_received(nats, name, {"small": [1]})
+    with nats.connect() as call:
+        assert "error" not in call(f"STREAM.UPDATE.{name}", **stream)
+    assert_received(nats, name, {"small": [1], "large": [1]})
 
 
 def test_namespace_follows_the_bucket(server, brokers, name):

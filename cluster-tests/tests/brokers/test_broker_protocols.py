@@ -215,12 +215,13 @@ def test_idle_connection_is_replaced_without_a_failed_send(brokers, kind, name):
     ],
     ids=["kafka", "jetstream", "nats", "postgres"],
 )
-def test_unacceptable_event_is_rejected_alone(brokers, name, kind, extra, content):
+def test_unacceptable_event_fails_alone(brokers, name, kind, extra, content):
     broker, others = brokers(kind), events(20, keys=20)
     with Target(broker, {**broker.settings(name), **extra}) as target:
         target.deliver(others[:1])
         results = target.send([*others[1:10], event("bad", content=content), *others[10:]])
-    assert_equal([result.partition(":")[0] for result in results], ["ok"] * 9 + ["rejected"] + ["ok"] * 10)
+    failure = "rejected" if kind is Postgres else "refused"
+    assert_equal([result.partition(":")[0] for result in results], ["ok"] * 9 + [failure] + ["ok"] * 10)
     wait_until("the others arrive", lambda: by_key(broker.records(name)) == by_key(records(others)))
 
 
@@ -231,8 +232,20 @@ def test_namespace_keeps_the_last_event_of_each_object(brokers, kind, name):
     batch = [event("a b+é"), event("gone"), event("again"), event("again", name=DELETE), event("gone", name=DELETE)]
     with Target(broker, {**broker.settings(name), "format": "namespace"}) as target:
         assert_equal(set(target.send(batch + kept)), {"ok"})
+        assert_equal(target.send([event(key, name="s3:ObjectAccessed:Get") for key in ("gone", "again")]), ["ok"] * 2)
     assert_equal(broker.namespace(name), {payload["Key"]: {"Records": payload["Records"]} for payload in kept})
     assert_refused(broker, {**broker.settings(name), "format": "access"})
+
+
+def test_postgres_namespace_ignores_a_late_duplicate(brokers, name):
+    postgres = brokers(Postgres)
+    from_minio, first, second = (
+        event("a", s3={"object": {"sequencer": sequencer}}, eventTime=f"2027-01-0{day}T00:00:00.000Z")
+        for day, sequencer in enumerate(("18F6", "0009", "000A"), 1)
+    )
+    with Target(postgres, {**postgres.settings(name), "format": "namespace"}) as target:
+        assert_equal(set(target.send([from_minio, first, second, first])), {"ok"})
+    assert_equal(postgres.namespace(name), {"bucket/a": {"Records": second["Records"]}})
 
 
 def test_postgres_tables_match_minio(brokers, name):
@@ -289,7 +302,7 @@ def test_kafka_delivers_to_live_leaders_while_one_is_down(brokers, authority, na
     first, batch = brokers(Kafka), events(120, keys=40)
     with Kafka(authority, first) as second:
         addresses = f"127.0.0.1:1,127.0.0.1:{second.port},127.0.0.1:{first.port}"
-        with Target(first, {"brokers": addresses, "topic": name}) as target:
+        with Target(first, {"brokers": addresses, "topic": name, "batch_size": 1}) as target:
             target.deliver(batch[:40])
             second.stop()
             results = target.send(batch[40:80])
@@ -307,9 +320,9 @@ def test_amqp_messages_are_persistent_and_have_minio_headers(brokers, name):
         assert_equal(rabbit.properties[name], b"\xb0\0\x10application/json\0\0\0\x3d" + headers + expected)
 
 
-def test_amqp_keeps_events_that_reach_no_queue_if_mandatory(brokers, name):
+def test_amqp_keeps_events_that_reach_no_queue(brokers, name):
     rabbit = brokers(RabbitMq)
-    settings = {**rabbit.settings(name), "mandatory": "on"}
+    settings = {**rabbit.settings(name), "mandatory": "off"}
     assert_delivers(rabbit, name, settings)
     with Target(rabbit, {**settings, "routing_key": "unbound"}) as target:
         assert_equal(

@@ -33,7 +33,6 @@ pub(super) struct Settings {
     durable: bool,
     auto_delete: bool,
     no_wait: bool,
-    mandatory: bool,
     delivery_mode: u8,
 }
 
@@ -61,8 +60,10 @@ pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> 
         let problem = "must be off, because RabbitMQ does not implement it";
         return Err(invalid("immediate", problem));
     }
-    values.flag("publisher_confirms")?;
-    values.flag("publishing_confirms")?;
+    // These are always in effect, because the broker could otherwise discard events silently.
+    for key in ["mandatory", "publisher_confirms", "publishing_confirms"] {
+        values.flag(key)?;
+    }
     let name = |key| {
         let parser = |text: &str| (text.len() <= 255).then(|| text.to_owned());
         values.parse(key, "at most 255 bytes long", parser)
@@ -76,7 +77,6 @@ pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> 
         durable: values.flag("durable")?,
         auto_delete: values.flag("auto_deleted")?,
         no_wait: values.flag("no_wait")?,
-        mandatory: values.flag("mandatory")?,
         delivery_mode: match values.number("delivery_mode", PERSISTENT)? {
             TRANSIENT => TRANSIENT,
             _ => PERSISTENT,
@@ -172,7 +172,7 @@ impl Connection for Publisher {
         Box::pin(async move {
             let (settings, mut confirms) = (&self.settings, Vec::new());
             let options = BasicPublishOptions {
-                mandatory: settings.mandatory,
+                mandatory: true,
                 immediate: false,
             };
             for message in window {

@@ -35,6 +35,9 @@ use crate::values::{Address, SettingError, Values, invalid};
 const RESPONSE_LEN_MAX: usize = 16 << 20;
 /// How long a leader waits for its replicas, in milliseconds.
 const REPLICATION_TIMEOUT_MS: i32 = 10_000;
+/// How long one leader may take for its part of a window. It is below the timeout of the window, so
+/// that the outcomes from other leaders are kept.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval at which added partitions are noticed.
 const METADATA_TTL: Duration = Duration::from_secs(300);
 /// The interval between metadata requests while the topic is being created.
@@ -151,6 +154,15 @@ pub(super) fn partition_of(key: &str, partitions: usize) -> usize {
     hash.unsigned_abs() as usize % partitions
 }
 
+/// A message of the current window.
+struct Pending<'a> {
+    message: &'a Message,
+    partition: i32,
+    leader: Option<&'a Address>,
+    /// `None` until the leader responds.
+    outcome: Option<Outcome>,
+}
+
 pub(super) struct Producer {
     settings: Settings,
     dialer: Dialer,
@@ -216,6 +228,35 @@ impl Settings {
         };
         let opened = with_timeout(CONNECT_TIMEOUT, open).await;
         opened.map_err(|error| io::Error::other(format!("broker {address}: {error}")))
+    }
+
+    /// Sends messages to their leader in as many requests as `batch_size` requires, and records
+    /// the outcome of each. Returns the connection for reuse.
+    async fn produce_all(&self, link: Link, pending: &mut [&mut Pending<'_>]) -> io::Result<Link> {
+        for chunk in pending.chunks_mut(self.batch_size) {
+            let mut partitions: BTreeMap<i32, Vec<&Message>> = BTreeMap::new();
+            for Pending {
+                message, partition, ..
+            } in chunk.iter().map(|it| &**it)
+            {
+                partitions.entry(*partition).or_default().push(message);
+            }
+            let results = self.produce(&link, &partitions).await?;
+            for Pending {
+                partition, outcome, ..
+            } in chunk.iter_mut().map(|it| &mut **it)
+            {
+                *outcome = results.get(partition).map(|result| match result {
+                    None => Ok(()),
+                    Some(KafkaError::MessageTooLarge | KafkaError::RecordListTooLarge) => {
+                        let reason = "the event exceeds the topic's maximum message size";
+                        Err(SendError::Refused(reason.to_owned()))
+                    }
+                    Some(error) => unavailable(format!("partition {partition}: {error}")),
+                });
+            }
+        }
+        Ok(link)
     }
 
     /// Sends the messages of each partition to their common leader. Returns the partitions that
@@ -318,57 +359,47 @@ impl Producer {
         Ok(())
     }
 
-    /// Sends one request to each leader. Fails only if no leader responds.
-    async fn produce(&mut self, messages: &[&Message]) -> io::Result<Vec<Outcome>> {
-        let mut requests: BTreeMap<&Address, BTreeMap<i32, Vec<&Message>>> = BTreeMap::new();
-        let mut indexes = Vec::new();
-        for message in messages {
+    /// Sends to all leaders concurrently. Fails only if none responds.
+    async fn produce(&mut self, window: &[&Message]) -> io::Result<Vec<Outcome>> {
+        let mut pending = Vec::new();
+        for &message in window {
             let partition = partition_of(&message.key, self.leaders.len());
-            let index = i32::try_from(partition).map_err(io::Error::other)?;
-            if let Some(leader) = &self.leaders[partition] {
-                let partitions = requests.entry(leader).or_default();
-                partitions.entry(index).or_default().push(message);
-            }
-            indexes.push(index);
+            pending.push(Pending {
+                message,
+                partition: partition.try_into().map_err(io::Error::other)?,
+                leader: self.leaders[partition].as_ref(),
+                outcome: None,
+            });
         }
-        let (settings, dialer) = (&self.settings, &self.dialer);
-        let mut sends = Vec::new();
-        for (&leader, partitions) in &requests {
+        let mut by_leader: BTreeMap<&Address, Vec<&mut Pending<'_>>> = BTreeMap::new();
+        for entry in &mut pending {
+            if let Some(leader) = entry.leader {
+                by_leader.entry(leader).or_default().push(entry);
+            }
+        }
+        let (settings, dialer, mut sends) = (&self.settings, &self.dialer, Vec::new());
+        for (leader, mut entries) in by_leader {
             let idle = self.links.remove(leader);
-            sends.push(async move {
+            sends.push(with_timeout(LEADER_TIMEOUT, async move {
                 let link = match idle {
                     Some(link) => link,
                     None => settings.open(leader, dialer).await?,
                 };
-                let results =
-                    with_timeout(CONNECT_TIMEOUT, settings.produce(&link, partitions)).await?;
-                io::Result::Ok((leader, link, results))
-            });
+                Ok((leader, settings.produce_all(link, &mut entries).await?))
+            }));
         }
-        let (mut results, mut reason) = (BTreeMap::new(), "the partition has no leader".to_owned());
+        let mut failure = io::Error::other("the partition has no leader");
         for sent in join_all(sends).await {
             match sent {
-                Ok((leader, link, partitions)) => {
-                    self.links.insert(leader.clone(), link);
-                    results.extend(partitions);
-                }
-                Err(error) => reason = error.to_string(),
+                Ok((leader, link)) => drop(self.links.insert(leader.clone(), link)),
+                Err(error) => failure = error,
             }
         }
-        if results.is_empty() {
-            return Err(io::Error::other(reason));
+        if pending.iter().all(|entry| entry.outcome.is_none()) {
+            return Err(failure);
         }
-        let outcome = |index| match results.get(index) {
-            Some(None) => Ok(()),
-            Some(Some(KafkaError::MessageTooLarge | KafkaError::RecordListTooLarge)) => {
-                Err(SendError::Rejected(
-                    "the event exceeds the topic's maximum message size".to_owned(),
-                ))
-            }
-            Some(Some(error)) => unavailable(format!("partition {index}: {error}")),
-            None => unavailable(&reason),
-        };
-        Ok(indexes.iter().map(outcome).collect())
+        let outcome = |entry: Pending<'_>| entry.outcome.unwrap_or_else(|| unavailable(&failure));
+        Ok(pending.into_iter().map(outcome).collect())
     }
 }
 
@@ -381,10 +412,7 @@ impl Connection for Producer {
             if self.is_stale || self.refreshed_at.elapsed() >= METADATA_TTL {
                 self.refresh().await?;
             }
-            let mut outcomes = Vec::new();
-            for messages in window.chunks(self.settings.batch_size) {
-                outcomes.extend(self.produce(messages).await?);
-            }
+            let outcomes = self.produce(window).await?;
             let is_failed = |outcome| matches!(outcome, &Err(SendError::Unavailable(_)));
             self.is_stale = outcomes.iter().any(is_failed);
             Ok(outcomes)

@@ -229,7 +229,7 @@ async fn store(client: &Client, subject: &str, message: &Message) -> io::Result<
 
 fn too_large() -> Outcome {
     let reason = "the event exceeds the maximum message size of the server or stream";
-    Err(SendError::Rejected(reason.to_owned()))
+    Err(SendError::Refused(reason.to_owned()))
 }
 
 fn no_stream(subject: &str) -> io::Error {

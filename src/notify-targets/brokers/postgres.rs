@@ -16,7 +16,10 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::{BrokerSettings, CLIENT_NAME, Connection, Dialer, Format, Protocol, client_error};
+use super::{
+    BrokerSettings, CLIENT_NAME, Connection, Dialer, Format, NamespaceChange, Protocol,
+    client_error,
+};
 use crate::message::{Message, Outcome, SendError};
 use crate::target::{CONNECT_TIMEOUT, with_timeout};
 use crate::tls::{SettingFile, TlsSettings};
@@ -38,12 +41,18 @@ const PARAMETERS: [&str; 13] = [
     "options",
     "search_path",
 ];
-/// Errors that the content of one event causes, such as a NUL character.
-const REJECTIONS: [SqlState; 3] = [
+/// Errors that the characters of one event cause.
+const ENCODING_ERRORS: [SqlState; 2] = [
     SqlState::CHARACTER_NOT_IN_REPERTOIRE,
     SqlState::UNTRANSLATABLE_CHARACTER,
-    SqlState::PROGRAM_LIMIT_EXCEEDED,
 ];
+/// The condition under which an upsert is a late duplicate. The sequencer alone does not decide,
+/// because the row may come from MinIO or from an earlier bucket with the same name.
+const IS_OUTDATED: &str = "\
+    (stored.value #>> '{Records,0,s3,object,sequencer}') COLLATE \"C\" \
+    > (EXCLUDED.value #>> '{Records,0,s3,object,sequencer}') \
+    AND (stored.value #>> '{Records,0,eventTime}') COLLATE \"C\" \
+    >= (EXCLUDED.value #>> '{Records,0,eventTime}')";
 
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Settings {
@@ -226,13 +235,14 @@ impl Writer {
         let (mut labels, mut documents, mut removed) = (Vec::new(), Vec::new(), Vec::new());
         let Settings { table, format, .. } = &self.settings;
         for message in window {
-            match format {
-                Format::Namespace if message.removes_entry() => {
+            match (format, message.namespace_change()) {
+                (Format::Access, _) => labels.push(&message.event_time),
+                (_, NamespaceChange::Replace) => labels.push(&message.key),
+                (_, NamespaceChange::Remove) => {
                     removed.push(&message.key);
                     continue;
                 }
-                Format::Namespace => labels.push(&message.key),
-                Format::Access => labels.push(&message.event_time),
+                (_, NamespaceChange::Keep) => continue,
             }
             documents.push(String::from_utf8_lossy(&message.records()).into_owned());
         }
@@ -243,8 +253,10 @@ impl Writer {
                 arrays.push((&removed, Type::TEXT_ARRAY));
                 format!(
                     "WITH removed AS (DELETE FROM {table} WHERE key = ANY($3)) \
-                     INSERT INTO {table} (key, value) SELECT * FROM unnest($1, $2::jsonb[]) \
-                     ON CONFLICT (key) DO UPDATE SET value = EXCLUDED.value"
+                     INSERT INTO {table} AS stored (key, value) \
+                     SELECT * FROM unnest($1, $2::jsonb[]) \
+                     ON CONFLICT (key) DO UPDATE SET value = EXCLUDED.value \
+                     WHERE ({IS_OUTDATED}) IS NOT TRUE"
                 )
             }
             Format::Access => format!(
@@ -265,16 +277,26 @@ impl Connection for Writer {
         window: &'a [&Message],
     ) -> BoxFuture<'a, io::Result<Vec<Outcome>>> {
         Box::pin(async move {
-            let outcome = match self.write(window).await {
-                Ok(()) => Ok(()),
-                Err(error) => match error.as_db_error() {
-                    Some(cause) if REJECTIONS.contains(cause.code()) => {
-                        Err(SendError::Rejected(cause.message().to_owned()))
-                    }
-                    _ => return Err(client_error(error)),
-                },
+            let Err(error) = self.write(window).await else {
+                return Ok(vec![Ok(()); window.len()]);
             };
-            Ok(vec![outcome; window.len()])
+            let cause = error.as_db_error();
+            let Some(cause) = cause.filter(|cause| ENCODING_ERRORS.contains(cause.code())) else {
+                return Err(client_error(error));
+            };
+            let outcome = |message: &&Message| match contains_nul(message) {
+                true => Err(SendError::Rejected(
+                    "PostgreSQL cannot store a NUL character".to_owned(),
+                )),
+                false => Err(SendError::Refused(cause.message().to_owned())),
+            };
+            Ok(window.iter().map(outcome).collect())
         })
     }
+}
+
+fn contains_nul(message: &Message) -> bool {
+    // An escaped backslash does not start an escape sequence.
+    let record = String::from_utf8_lossy(&message.record).replace(r"\\", "_");
+    message.key.contains('\0') || record.contains(r"\u0000")
 }

@@ -8,7 +8,10 @@ use redis::{AsyncConnectionConfig, RedisConnectionInfo};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
-use super::{BrokerSettings, Connection, Dialer, Format, Protocol, client_error, parse_address};
+use super::{
+    BrokerSettings, Connection, Dialer, Format, NamespaceChange, Protocol, client_error,
+    parse_address,
+};
 use crate::message::{Message, Outcome};
 use crate::tls::{IDENTITY_KEYS, TlsSettings};
 use crate::values::{Address, SettingError, Values, invalid};
@@ -76,17 +79,20 @@ impl Connection for Writer {
         Box::pin(async move {
             let (key, mut pipeline) = (&self.settings.key, redis::pipe());
             for message in window {
-                match self.settings.format {
-                    Format::Access => pipeline.rpush(key, access_entry(message)),
-                    Format::Namespace if message.removes_entry() => {
-                        pipeline.hdel(key, &message.key)
+                match (self.settings.format, message.namespace_change()) {
+                    (Format::Access, _) => pipeline.rpush(key, access_entry(message)),
+                    (_, NamespaceChange::Replace) => {
+                        pipeline.hset(key, &message.key, message.records())
                     }
-                    Format::Namespace => pipeline.hset(key, &message.key, message.records()),
+                    (_, NamespaceChange::Remove) => pipeline.hdel(key, &message.key),
+                    (_, NamespaceChange::Keep) => continue,
                 };
             }
             // Error replies, such as OOM and READONLY, concern the server and not one message.
-            let replies = pipeline.exec_async(&mut self.connection).await;
-            replies.map_err(client_error)?;
+            if !pipeline.is_empty() {
+                let replies = pipeline.exec_async(&mut self.connection).await;
+                replies.map_err(client_error)?;
+            }
             Ok(vec![Ok(()); window.len()])
         })
     }

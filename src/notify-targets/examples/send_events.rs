@@ -3,7 +3,7 @@
 //! Usage: `send-events SUBSYSTEM CA-FILE KEY=VALUE...`
 //!
 //! Each input line is a JSON array of payloads as a webhook receives them, and an empty array
-//! checks the target. Each output line is an array of `ok`, `unavailable: ...` or `rejected: ...`.
+//! checks the target. Each output line is an array of `ok`, or of an error kind and reason.
 
 use std::error::Error;
 use std::io::{Write, stdin, stdout};
@@ -52,6 +52,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let describe = |result| match result {
             Ok(()) => "ok".to_owned(),
             Err(SendError::Unavailable(reason)) => format!("unavailable: {reason}"),
+            Err(SendError::Refused(reason)) => format!("refused: {reason}"),
             Err(SendError::Rejected(reason)) => format!("rejected: {reason}"),
         };
         let results: Vec<String> = results.into_iter().map(describe).collect();
