@@ -10,6 +10,9 @@ use serde_json::Value;
 use crate::buckets::BucketQuota;
 use crate::info::ErasureLayout;
 
+/// Allowed lifetime of an expiring service account, in milliseconds: 15 minutes to 365 days.
+pub const SERVICE_ACCOUNT_LIFETIME_MS: std::ops::RangeInclusive<u64> = 900_000..=31_536_000_000;
+
 /// The request of `add-user`, and an entry of `users.json` in an IAM archive.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]

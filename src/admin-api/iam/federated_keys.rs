@@ -3,12 +3,12 @@
 //! The identity provider is not consulted again, so these keys freeze the policy names and claims
 //! of the session that creates them, and must expire soon.
 
+use admin_types::iam::SERVICE_ACCOUNT_LIFETIME_MS;
 use auth::Owner;
 use cluster_state::{FederatedGrant, ServiceAccount};
 use s3_types::{ErrorCode, S3Error};
 
 use crate::context::AdminContext;
-use crate::iam::service_accounts::LIFETIME_MS;
 use crate::request::invalid_argument;
 
 /// The default and longest lifetime, in milliseconds: 7 days.
@@ -31,7 +31,7 @@ pub(crate) fn grant_for(owner: &str, ctx: &AdminContext) -> Option<FederatedGran
 pub(crate) fn lifetime_max_ms(ctx: &AdminContext) -> u64 {
     match grant_for(ctx.parent_user(), ctx) {
         Some(_) => FEDERATED_LIFETIME_MAX_MS,
-        None => *LIFETIME_MS.end(),
+        None => *SERVICE_ACCOUNT_LIFETIME_MS.end(),
     }
 }
 

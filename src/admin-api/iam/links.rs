@@ -4,6 +4,7 @@ mod policy;
 
 use admin_types::access::AccessCheck;
 use admin_types::access_keys::ServiceAccountAttributes;
+use admin_types::iam::SERVICE_ACCOUNT_LIFETIME_MS;
 use admin_types::links::{
     CreateLinkRequest, CreatedLink, LinkInfo, LinkKind, LinkList, LinkTarget, SharedResource,
 };
@@ -14,7 +15,7 @@ use s3_types::{ErrorCode, Query, S3Error};
 use types::VersionId;
 
 use crate::context::AdminContext;
-use crate::iam::service_accounts::{self, LIFETIME_MS};
+use crate::iam::service_accounts;
 use crate::iam::{UserFilter, access, federated_keys};
 use crate::request::invalid_argument;
 use crate::response::{AdminResponse, format_time, json_response};
@@ -142,7 +143,7 @@ async fn create(ctx: &AdminContext) -> Result<CreatedLink, S3Error> {
     check_access(&request.target, ctx)?;
     let lifetime_ms = request.expires_secs.saturating_mul(1000);
     let max_ms = federated_keys::lifetime_max_ms(ctx);
-    if !(*LIFETIME_MS.start()..=max_ms).contains(&lifetime_ms) {
+    if !(*SERVICE_ACCOUNT_LIFETIME_MS.start()..=max_ms).contains(&lifetime_ms) {
         let days = max_ms / (24 * 3_600_000);
         return Err(invalid_argument(format!(
             "The link must expire in between 15 minutes and {days} days."

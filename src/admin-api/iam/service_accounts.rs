@@ -6,6 +6,7 @@ use admin_types::access_keys::{
     AccessKeyInfo, AddServiceAccountRequest, AddServiceAccountResponse, Credentials,
     ServiceAccountAttributes, ServiceAccountList, UpdateServiceAccountRequest, UserKeys,
 };
+use admin_types::iam::SERVICE_ACCOUNT_LIFETIME_MS;
 use auth::{Action, Policy, Resource};
 use cluster_state::{Credential, IdentityChange, IndexKey, ServiceAccount};
 use iam::RequestContext;
@@ -21,8 +22,6 @@ use crate::response::{AdminResponse, format_time, no_content_response};
 
 const POLICY_MAX: usize = 4096;
 const NAME_LEN_MAX: usize = 256;
-/// Allowed lifetime of an expiring service account, in milliseconds: 15 minutes to 365 days.
-pub(crate) const LIFETIME_MS: std::ops::RangeInclusive<u64> = 900_000..=31_536_000_000;
 /// Maximum number of ended keys that the creation of a key removes.
 const PURGED_KEYS_MAX: usize = 8;
 /// The policy condition key for that lifetime, in seconds.
@@ -72,7 +71,7 @@ pub(crate) fn apply_attributes(
             .as_millis();
         // The Unix epoch means no expiry.
         key.expires_ms = Some(expiry).filter(|expiry| *expiry > 0);
-        if expiry > 0 && !LIFETIME_MS.contains(&expiry.saturating_sub(now_ms)) {
+        if expiry > 0 && !SERVICE_ACCOUNT_LIFETIME_MS.contains(&expiry.saturating_sub(now_ms)) {
             return Err(invalid(
                 "The expiration must be between 15 minutes and 365 days from now, or unset.",
             ));
@@ -213,7 +212,7 @@ fn with_lifetime(key: &ServiceAccount, ctx: &AdminContext) -> RequestContext {
 pub(crate) fn with_min_lifetime(requester: &RequestContext) -> RequestContext {
     requester.with_key(
         LIFETIME_CONDITION_KEY,
-        &(LIFETIME_MS.start() / 1000).to_string(),
+        &(SERVICE_ACCOUNT_LIFETIME_MS.start() / 1000).to_string(),
     )
 }
 
