@@ -241,7 +241,9 @@ impl Settings {
             Action::None
         } else if let Some(reason) = self.withheld.get(setting).filter(|_| to.is_some()) {
             Action::Withhold(reason)
-        } else if is_unsupported && !setting.is_safe_to_drop() {
+        } else if is_unsupported && !setting.is_safe_to_drop()
+            || self.has_substitute(setting, state)
+        {
             // The earlier value, or the operator's substitute, is closer than none.
             Action::KeepOwn
         } else if own == OwnData::Keep && to.is_none() {
@@ -254,6 +256,19 @@ impl Settings {
         } else {
             Action::KeepConflict
         }
+    }
+
+    /// Returns whether the operator has replaced a value that does not carry over.
+    fn has_substitute(&self, setting: &Setting, state: &State) -> bool {
+        let current = self.target.value(setting);
+        let is_rejected = |entry: &Entry| match setting {
+            Setting::Identity(IdentityKind::Policy, _) => entry.obstacle.is_some(),
+            _ => entry.canonical.is_none(),
+        };
+        self.source.0.get(setting).is_some_and(is_rejected)
+            && current.is_some()
+            && current != self.source.value(setting)
+            && !state.is_untouched(&setting.to_string(), current)
     }
 
     /// Discards the record of a bucket that the target does not have.
@@ -336,10 +351,7 @@ impl Settings {
         for setting in self.all() {
             let entry = self.source.0.get(setting);
             if let Some(obstacle) = entry.and_then(|entry| entry.obstacle.as_ref()) {
-                let has_substitute = entry.is_some_and(|it| it.canonical.is_none())
-                    && self.target.value(setting).is_some()
-                    && !state.is_untouched(&setting.to_string(), self.target.value(setting));
-                let kind = match has_substitute || setting.is_advisory() {
+                let kind = match self.has_substitute(setting, state) || setting.is_advisory() {
                     true => FindingKind::Warning,
                     false => FindingKind::Difference,
                 };
@@ -407,12 +419,14 @@ impl Setting {
     }
 
     /// Returns whether an outdated value is worse than none, if the current one is unsupported:
-    /// it would expire objects or admit a key that the source no longer does.
+    /// it would expire objects or grant access that the source no longer does.
     fn is_safe_to_drop(&self) -> bool {
         matches!(
             self,
-            Self::Bucket(_, BucketSetting::Lifecycle | BucketSetting::Notification)
-                | Self::Identity(IdentityKind::AccessKey, _)
+            Self::Bucket(
+                _,
+                BucketSetting::Lifecycle | BucketSetting::Notification | BucketSetting::Policy
+            ) | Self::Identity(IdentityKind::AccessKey, _)
         )
     }
 }

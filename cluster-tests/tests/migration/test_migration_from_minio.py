@@ -215,3 +215,50 @@ def test_ldap_policies_and_access_keys_carry_over(tmp_path):
             migration("idp", "ldap", "policy", "detach", "old", "readwrite", "--user", ANN)
             assert_equal(migration.migrate()[0]["settingsChanged"], 1)
             assert_error("AccessDenied", ann.list_objects_v2, Bucket=bucket)
+
+
+def test_rejected_restrictions_leave_no_wider_access(tmp_path):
+    def policy(*statements):
+        return json.dumps({"Version": "2012-10-17", "Statement": statements})
+
+    def create_policy(alias, name, *statements):
+        (tmp_path / name).write_text(policy(*statements))
+        migration("admin", "policy", "create", alias, name, str(tmp_path / name))
+
+    def statuses():
+        """Returns the status of a GET by each user, and of an anonymous one."""
+        signed = [new.signed_request("GET", "/data/key", user=user, secret=SECRET)[0] for user in users]
+        return [*signed, new.raw_request("GET", "/data/key")[0]]
+
+    read = {"Effect": "Allow", "Action": ["s3:GetObject"], "Resource": ["arn:aws:s3:::data/*"]}
+    # MinIO accepts these statements, although they have no effect as written.
+    bad_allow = {**read, "Action": ["admin:ServerInfo"]}
+    bad_deny = {"Effect": "Deny", "Action": ["s3:HeadBucket"], "Resource": ["arn:aws:s3:::data"]}
+    users = {"narrowed": ["narrow"], "denied": ["readonly", "deny"], "other": ["readonly", "narrow"]}
+    with Minio() as old, Server(1) as new:
+        migration, s3 = Migration(old, new), old.client()
+        s3.create_bucket(Bucket="data")
+        s3.put_object(Bucket="data", Key="key")
+        s3.put_bucket_policy(Bucket="data", Policy=policy({**read, "Principal": "*"}))
+        for name in "narrow", "deny":
+            create_policy("old", name, read)
+        for user, policies in users.items():
+            migration("admin", "user", "add", "old", user, SECRET)
+            migration("admin", "policy", "attach", "old", *policies, "--user", user)
+        migration.migrate()
+        assert_equal(statuses(), [200, 200, 200, 200])
+
+        s3.put_bucket_policy(Bucket="data", Policy=policy({**bad_deny, "Principal": "*"}))
+        create_policy("old", "narrow", bad_allow)
+        create_policy("old", "deny", bad_deny)
+        _, findings = migration.migrate(code=1)
+        assert_found(findings, "policy narrow", "grants nothing")
+        assert_found(findings, "policy deny", "denies everything")
+        assert_found(findings, "policy of bucket data", "does not carry over")
+        assert_equal(statuses(), [403, 403, 200, 403])
+
+        s3.delete_bucket_policy(Bucket="data")
+        for name in "narrow", "deny":
+            create_policy("new", name, read)
+        migration.migrate()
+        assert_equal(statuses(), [200, 200, 200, 403])

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Cursor, Write};
 
-use admin_types::iam::UpdateGroupRequest;
+use admin_types::iam::{SERVICE_ACCOUNT_LIFETIME_MS, UpdateGroupRequest};
 use admin_types::iam_archive::IamImportReport;
 use auth::{Policy, built_in};
 use http::Method;
@@ -215,13 +215,37 @@ fn policy_entry(name: &str, mut policy: Value) -> Option<Entry> {
         .chain([&mut policy])
         .for_each(sort_policy);
     let text = policy.to_string();
-    // A rejected policy is still imported: the target then attaches no policy that would grant
-    // more without its Deny statements.
-    let obstacle = Policy::validate_for_identity(&text).err();
-    (default != Some(policy)).then(|| Entry {
-        obstacle: obstacle.map(|error| error.to_string()),
-        ..Entry::new(text)
+    (default != Some(policy)).then(|| match Policy::validate_for_identity(&text) {
+        Ok(()) => Entry::new(text),
+        Err(error) => placeholder_entry(&text, &error.to_string()),
     })
+}
+
+/// Returns what is stored in place of a policy that Sarsen rejects, so that neither an earlier
+/// version of it nor the other policies of its users grant more than on the source.
+fn placeholder_entry(policy: &str, error: &str) -> Entry {
+    let deny = |action: &str| json!({ "Effect": "Deny", "Action": [action] });
+    let mut deny_s3 = deny("s3:*");
+    let (mut statements, resource, effect) = match policy.contains("\"Deny\"") {
+        true => (
+            vec![deny("admin:*"), deny("kms:*")],
+            "*",
+            "denies everything",
+        ),
+        // No bucket can have this name.
+        false => (Vec::new(), "migration_placeholder", "grants nothing"),
+    };
+    deny_s3["Resource"] = json!([format!("arn:aws:s3:::{resource}")]);
+    statements.push(deny_s3);
+    let mut placeholder = json!({ "Version": "2012-10-17", "Statement": statements });
+    sort_policy(&mut placeholder);
+    Entry {
+        obstacle: Some(format!(
+            "{}. Until it is corrected on either side, it {effect} on the target",
+            error.trim_end_matches('.')
+        )),
+        ..Entry::new(placeholder.to_string())
+    }
 }
 
 /// Omits the policies that no longer exist, and returns `None` if none is left.
@@ -236,8 +260,12 @@ fn mapping_entry(mapping: &Value, policies: &Entries) -> Option<Entry> {
 fn access_key_entry(key: &Value, users: &Entries, caller: &str) -> Option<Entry> {
     // The Unix epoch stands for no expiry.
     let expiration = parse_iso8601(str_field(key, "expiration")).filter(|it| it.as_millis() > 0);
-    if expiration.is_some_and(|expiration| expiration <= now()) {
-        return None;
+    if let Some(expiration) = expiration {
+        let lifetime = expiration.as_millis().checked_sub(now().as_millis())?;
+        if !SERVICE_ACCOUNT_LIFETIME_MS.contains(&lifetime) {
+            let obstacle = "it expires in less than 15 minutes or more than 365 days";
+            return Some(Entry::unsupported(obstacle));
+        }
     }
     let parent = match str_field(key, "parent") {
         parent if users.contains_key(parent) || is_distinguished_name(parent) => normalize(parent),
