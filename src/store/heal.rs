@@ -6,7 +6,8 @@
 //! heal releases the lock when a client waits, and continues without it. That is safe, because its
 //! records were decided under the same lease and look like delayed messages to a drive. It discards
 //! records and reports a loss only while it holds the lock: a concurrently replaced version also
-//! lacks shards.
+//! lacks shards. After such a release it does not check intact versions again, so that a round
+//! eventually fits between two client requests.
 
 pub(crate) mod coverage;
 pub(crate) mod damage;
@@ -84,6 +85,17 @@ pub(crate) struct HealTarget<'a> {
     file_missing: AtomicBool,
     /// The damaged versions that the last round found.
     pub(crate) damaged: Mutex<Vec<DamagedVersion>>,
+    /// Whether a round has released the lock to a client.
+    has_yielded: AtomicBool,
+    /// The records in which earlier rounds found no bad shard.
+    intact: Mutex<BTreeMap<SequenceNumber, ShardCheck>>,
+}
+
+/// The states of a record's shards by drive index.
+struct ShardCheck {
+    /// The drives that had responded, and those that had the record.
+    drives: (DriveMask, DriveMask),
+    shards: Vec<ShardHealth>,
 }
 
 /// Checks a key on all drives, rewrites what is missing, discards obsolete records and verifies the
@@ -127,6 +139,8 @@ pub(crate) async fn heal_and_report(
         mode,
         file_missing: AtomicBool::new(false),
         damaged: Mutex::default(),
+        has_yielded: AtomicBool::new(false),
+        intact: Mutex::default(),
     };
     let started = Instant::now();
     let report = target.run().await;
@@ -259,6 +273,7 @@ impl HealTarget<'_> {
                 RoundOutcome::Done => return Ok(report),
                 RoundOutcome::Continue(kept) => held = kept,
             }
+            self.has_yielded.fetch_or(held.is_none(), Ordering::Relaxed);
         }
         held.map(|_| report).ok_or(YIELDED_TO_CLIENT)
     }
@@ -504,7 +519,7 @@ impl HealTarget<'_> {
         if header.location == DataLocation::Parts {
             return self.heal_parts(lease, responses, version, targets).await;
         }
-        let shards = self.check_shards(header, responses).await?;
+        let shards = self.check_shards_once(header, responses).await?;
         match quorum::plan_heal(&responses.votes, version, &shards) {
             HealPlan::Healthy => {
                 repair.healthy = true;
@@ -608,6 +623,35 @@ impl HealTarget<'_> {
         };
         let succeeded = join_all(drive_indices.iter().map(discard)).await;
         succeeded.into_iter().filter(|succeeded| *succeeded).count()
+    }
+
+    /// Like [`Self::check_shards`], but once clients compete for the lock, reuses an earlier result
+    /// without bad shards if the same drives have the record.
+    async fn check_shards_once(
+        &self,
+        header: &RecordHeader,
+        responses: &DriveResponses,
+    ) -> Result<Vec<ShardHealth>, Error> {
+        let votes = &responses.votes;
+        let drives = (votes.responded(), votes.drives_with(header));
+        if self.has_yielded.load(Ordering::Relaxed)
+            && let Some(check) = self.intact.lock().get(&header.seq)
+            && check.drives == drives
+        {
+            return Ok(check.shards.clone());
+        }
+        let shards = self.check_shards(header, responses).await?;
+        let is_intact = |(drive_index, shard): (usize, &ShardHealth)| match shard {
+            ShardHealth::Bad => false,
+            ShardHealth::Unknown => !drives.0.contains(drive_index),
+            _ => true,
+        };
+        if shards.iter().enumerate().all(is_intact) {
+            let shards = shards.clone();
+            let check = ShardCheck { drives, shards };
+            self.intact.lock().insert(header.seq, check);
+        }
+        Ok(shards)
     }
 
     /// Returns the state of a record's shards by drive index. Empty for a record without shards.

@@ -6,7 +6,6 @@ as a replication site, pass it as one of `consumers`; see `WebhookConsumer` for 
 
 import contextlib
 import http.client
-import itertools
 import os
 import threading
 import time
@@ -17,11 +16,8 @@ from harness.events import DELIVERY_SECONDS, event_rule, put_event_rules, wait_f
 from harness.s3 import versioned_bucket
 
 WRITERS, KEYS_PER_WRITER = 8, 3
-# A writer replaces its oldest key after this many writes. A rebuild yields to clients, so it would
-# not get past a key with hundreds of versions that is written all the time.
-WRITES_PER_NEW_KEY = 6
 # The pause between the requests of one writer. It leaves CPU time for healing on a small machine.
-PAUSE_SECONDS, HEALING_PAUSE_SECONDS = 0.15, 1.5
+PAUSE_SECONDS = 0.15
 SIZES = [100] * 7 + [9 * KIB] * 2 + [200 * KIB]
 # Changes that must be acknowledged before each kill, while the node is down, and after its return.
 CHANGES_PER_PHASE = 30
@@ -88,7 +84,6 @@ class EventFaults:
         # By `bucket/key`: the request ID and event name of each acknowledged change, in order.
         self.acknowledged = {}
         self.failures, self.round, self.stop = [], 0, threading.Event()
-        self.pause = PAUSE_SECONDS
 
     def count(self):
         return sum(map(len, list(self.acknowledged.values())))
@@ -104,14 +99,14 @@ class EventFaults:
             self.acknowledged.setdefault(name, {})[headers["x-amz-request-id"]] = f"s3:{event}"
         else:
             self.failures.append(status)
-        time.sleep(self.pause)
+        time.sleep(PAUSE_SECONDS)
         return status in (200, 204)
 
     def write(self, number):
         bucket = self.buckets[number % 2]
         removal = "ObjectRemoved:" + ("DeleteMarkerCreated" if bucket == self.versioned else "Delete")
-        for count in itertools.takewhile(lambda _: not self.stop.is_set(), itertools.count()):
-            name = f"{bucket}/writer-{number}/{count // WRITES_PER_NEW_KEY + self.rng.randrange(KEYS_PER_WRITER)}"
+        while not self.stop.is_set():
+            name = f"{bucket}/writer-{number}/{self.rng.randrange(KEYS_PER_WRITER)}"
             # Only an object that exists can be tagged, or cause an event by its deletion.
             if not self.change(name, "ObjectCreated:Put", "PUT", os.urandom(self.rng.choice(SIZES))):
                 continue
@@ -144,9 +139,7 @@ class EventFaults:
         self.wait_for_changes()
         for consumer in down:
             consumer.end_outage()
-        self.pause = HEALING_PAUSE_SECONDS
         wait_until(f"round {self.round}: {node} is rebuilt", self.can_lose_any_node, HEAL_SECONDS)
-        self.pause = PAUSE_SECONDS
         print(f"round {self.round}: {'wiped' if is_wiped else 'killed'} {node}; {self.count()} changes", flush=True)
 
     def can_lose_any_node(self):
