@@ -287,6 +287,18 @@ def test_hung_target_and_failing_key_block_no_other(server, receiver, new_target
         assert [name for name, key in summarize(target.wait_for(bucket, 6)) if key == "poison"] == ["Put", "Delete"]
 
 
+def test_bucket_that_fills_a_backlog_does_not_stop_other_buckets(server, new_target):
+    target = new_target("queue_limit=20")
+    (s3, busy), (_, quiet) = (subscribed_bucket(server, event_rule(target.arn)) for _ in range(2))
+    target.is_up = False
+    for bucket, accepted in (busy, 20), (quiet, 2):
+        for number in range(accepted):
+            s3.put_object(Bucket=bucket, Key=str(number))
+        assert_error("ServiceUnavailable", s3.put_object, Bucket=bucket, Key="rejected")
+    target.is_up = True
+    wait_for_status(server, target.arn, backlog=0, sent=22)
+
+
 def test_full_backlog_rejects_writes_or_counts_dropped_events(server, mc, new_target):
     target = new_target("queue_limit=3")
     s3, bucket = subscribed_bucket(server, event_rule(target.arn, prefix="in/"))

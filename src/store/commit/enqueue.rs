@@ -185,9 +185,11 @@ impl ErasureSet {
                 ChangeKind::DeleteMarkerCreated | ChangeKind::VersionDeleted
             );
         for entry in new {
-            let (limit, factor) = (entry.limit, if may_use_reserve { 2 } else { 1 });
-            let mut state = self.backlog.state.lock();
+            let (limit, mut state) = (entry.limit, self.backlog.state.lock());
             let backlog = state.target(entry.target);
+            // One bucket must not stop the writes of the others that share its target.
+            let has_small_share = backlog.has_small_share(record_key.bucket(), limit.entries_max);
+            let factor = 1 + u64::from(may_use_reserve) + 2 * u64::from(has_small_share);
             let is_full = backlog.len() >= limit.entries_max.saturating_mul(factor);
             if is_full && limit.when_full == WhenFull::Refuse {
                 backlog.stats.refused += 1;

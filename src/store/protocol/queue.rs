@@ -111,7 +111,8 @@ pub enum WhenFull {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BacklogLimit {
     /// The number of pending entries at which the backlog of one node is full. Deletions may use
-    /// twice as many, unless a lifecycle rule causes them.
+    /// twice as many, unless a lifecycle rule causes them. A bucket with fewer entries than a tenth
+    /// of the limit may exceed both bounds by twice the limit.
     pub entries_max: u64,
     /// What happens to further changes.
     pub when_full: WhenFull,

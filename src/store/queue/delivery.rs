@@ -165,11 +165,12 @@ impl Delivery {
     fn apply_outcomes(&self) -> (Option<bool>, Vec<usize>) {
         let (now, mut state) = (Instant::now(), self.queue.backlog.state.lock());
         let (mut is_available, mut to_log) = (None, Vec::new());
-        for (index, ((id, _), outcome)) in self.entries.iter().zip(&self.outcomes).enumerate() {
+        for (index, ((id, entry), outcome)) in self.entries.iter().zip(&self.outcomes).enumerate() {
             if let Some(DeliveryOutcome::Delivered | DeliveryOutcome::Rejected(_)) = outcome {
                 self.queue.remove_entry(&mut state, *id);
             }
             let backlog = state.target(self.target);
+            backlog.learn_bucket(id, entry.body.as_ref());
             match outcome {
                 Some(DeliveryOutcome::Delivered) => backlog.stats.delivered += 1,
                 Some(DeliveryOutcome::Rejected(_)) => backlog.stats.rejected += 1,

@@ -1,5 +1,6 @@
 //! The backlog of one target, and the schedule of its deliveries.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,9 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use drive::QueueEntryId;
 use tokio::time::Instant;
-use types::{Slot, Timestamp};
+use types::{BucketId, Slot, Timestamp};
 
 use crate::protocol::queue::{DeliveryLimits, QueueConsumer, TargetStats};
+use crate::set::backlog::decode_body;
 
 /// The total size of the bodies that stay in memory. Others are read from a drive for delivery.
 const CACHED_BYTES_MAX: usize = 16 << 20;
@@ -19,6 +21,9 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The first and the longest delay before a failed entry is retried.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+
+/// A bucket with less than this fraction (1/N) of the limit is not the cause of a full backlog.
+const SMALL_SHARE_DIVISOR: u64 = 10;
 
 /// A consumer and its limits.
 type Consumer = (Arc<dyn QueueConsumer>, DeliveryLimits);
@@ -35,6 +40,22 @@ pub(crate) struct PendingEntry {
     /// `None` unless it is cached.
     pub(crate) body: Option<Bytes>,
     pub(crate) attempts: u32,
+    /// `None` for an entry that a scan found, until a delivery of it has failed.
+    bucket: Option<BucketId>,
+}
+
+fn bucket_of(body: Option<&Bytes>) -> Option<BucketId> {
+    Some(decode_body(body?)?.0.bucket())
+}
+
+/// Decreases a count, and removes it at zero.
+fn decrement<K: Ord>(counts: &mut BTreeMap<K, u64>, key: K) {
+    if let Entry::Occupied(mut count) = counts.entry(key) {
+        *count.get_mut() -= 1;
+        if *count.get() == 0 {
+            count.remove();
+        }
+    }
 }
 
 /// An overflow marker. It stands for the changes of its slot that were dropped while it was open.
@@ -69,6 +90,8 @@ pub(crate) struct TargetBacklog {
     markers: BTreeMap<QueueEntryId, OverflowMarker>,
     /// The number of entries by the second in which they were queued.
     by_second: BTreeMap<u64, u64>,
+    /// The number of entries by [`PendingEntry::bucket`].
+    by_bucket: BTreeMap<Option<BucketId>, u64>,
     cached_bytes: usize,
     /// The keys that are in `ready`, in `delayed` or in flight.
     scheduled: BTreeSet<KeyId>,
@@ -86,6 +109,22 @@ impl TargetBacklog {
     /// Returns the number of entries, without overflow markers.
     pub(crate) fn len(&self) -> u64 {
         self.entries.len() as u64
+    }
+
+    /// Returns whether a bucket has few entries compared with the limit, even if all entries of
+    /// unknown buckets are its own.
+    pub(crate) fn has_small_share(&self, bucket: BucketId, entries_max: u64) -> bool {
+        let count = |bucket| self.by_bucket.get(&bucket).copied().unwrap_or(0);
+        count(Some(bucket)) + count(None) < entries_max / SMALL_SHARE_DIVISOR
+    }
+
+    /// Records the bucket of an entry whose body has been read.
+    pub(crate) fn learn_bucket(&mut self, id: &QueueEntryId, body: Option<&Bytes>) {
+        if let Some(entry) = self.entries.get_mut(id).filter(|it| it.bucket.is_none()) {
+            entry.bucket = bucket_of(body);
+            decrement(&mut self.by_bucket, None);
+            *self.by_bucket.entry(entry.bucket).or_default() += 1;
+        }
     }
 
     pub(crate) fn contains(&self, id: &QueueEntryId) -> bool {
@@ -119,9 +158,16 @@ impl TargetBacklog {
         if id.is_overflow_marker {
             self.markers.entry(id).or_default().is_loaded |= body.is_none();
         } else if !self.entries.contains_key(&id) {
+            let bucket = bucket_of(body.as_ref());
+            *self.by_bucket.entry(bucket).or_default() += 1;
             let body = body.filter(|body| self.cached_bytes + body.len() <= CACHED_BYTES_MAX);
             self.cached_bytes += body.as_ref().map_or(0, Bytes::len);
-            self.entries.insert(id, PendingEntry { body, attempts: 0 });
+            let entry = PendingEntry {
+                body,
+                attempts: 0,
+                bucket,
+            };
+            self.entries.insert(id, entry);
             let second = id.queued_at.as_millis() / 1000;
             *self.by_second.entry(second).or_default() += 1;
             self.schedule(key_of(&id));
@@ -135,12 +181,8 @@ impl TargetBacklog {
             return;
         };
         self.cached_bytes -= entry.body.map_or(0, |body| body.len());
-        let second = id.queued_at.as_millis() / 1000;
-        let count = self.by_second.entry(second).or_insert(1);
-        *count -= 1;
-        if *count == 0 {
-            self.by_second.remove(&second);
-        }
+        decrement(&mut self.by_second, id.queued_at.as_millis() / 1000);
+        decrement(&mut self.by_bucket, entry.bucket);
     }
 
     pub(super) fn forget_slot(&mut self, slot: Slot) {
