@@ -378,9 +378,12 @@ impl HealTarget<'_> {
                 .stale_after
                 .intersection(responses.votes.responded())
                 .is_empty();
+        // Obsolete records are discarded only under the lock, so try one more, shorter round.
+        let is_final = self.mode == HealMode::DryRun || self.has_yielded.load(Ordering::Relaxed);
+        let is_finished = report.clean && is_final || online_drives_healthy;
         let guard = match repaired {
             (Ok(false), Some(guard)) if self.mode == HealMode::Repair => guard,
-            (Ok(false), guard) if guard.is_some() || report.clean || online_drives_healthy => {
+            (Ok(false), guard) if guard.is_some() || is_finished => {
                 return Ok(RoundOutcome::Done);
             }
             (Err(error), Some(_)) => return Err(error),

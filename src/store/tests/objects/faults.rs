@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Fault, MemoryDrive};
-use store::{Error, HealDepth, ListItem, ListRequest};
+use store::{Error, HealDepth, ListItem, ListRequest, Versioning};
 use types::Epoch;
 
 use crate::fixture::{
@@ -139,6 +139,42 @@ async fn heal_yields_to_client_when_drive_stalls() {
         "heal must yield"
     );
     assert!(elapsed < Duration::from_secs(1), "{elapsed:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn heal_finishes_a_long_history_while_clients_keep_writing() {
+    let fixture = Fixture::new(2, 2);
+    let (store, name, bytes) = (fixture.store(1), key("k"), content(200 << 10, 1));
+    let mut params = put_params(bytes.len());
+    params.versioning = Versioning::Enabled;
+    for _ in 0..60 {
+        try_put(&store, "k", &params, &bytes).await.unwrap();
+    }
+    // With this latency, checking every version takes longer than a client may wait.
+    let slow_drive = async {
+        loop {
+            fixture.drives[1].inject_fault(Fault::Stall);
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            fixture.drives[1].clear_fault(Fault::Stall);
+        }
+    };
+    // Each change misses a drive, so every round of heal has something to repair.
+    let client = async {
+        loop {
+            fixture.drives[3].inject_fault(Fault::Full);
+            let started = tokio::time::Instant::now();
+            let written = try_put(&store, "k", &params, &bytes).await;
+            fixture.drives[3].clear_fault(Fault::Full);
+            assert!(written.is_ok() && started.elapsed() < Duration::from_secs(1));
+            tokio::time::sleep(Duration::from_millis(400)).await;
+        }
+    };
+    let report = tokio::select! {
+        report = store.healer().heal(bucket(), &name, HealDepth::Records) => report.unwrap(),
+        () = slow_drive => unreachable!(),
+        () = client => unreachable!(),
+    };
+    assert!(report.clean && report.stale_after.is_empty(), "{report:?}");
 }
 
 #[tokio::test]
