@@ -463,7 +463,7 @@ def test_client_manages_rules_and_watches(server, receiver, program):
     assert mc("event", "ls", path) == ""
 
     wait_for_listeners(server, 0)
-    with StreamingCommand(mc, "watch", "--json", "--events", "put", "--suffix", ".x", path) as watch:
+    with StreamingCommand(mc, "watch", "--json", "--suffix", ".x", path) as watch:
         wait_for_listeners(server, 1)
         for key in "a.y", "a b.x":
             server.client().put_object(Bucket=bucket, Key=key, Body=b"hello")

@@ -1,6 +1,7 @@
 //! Builds the SigV4 canonical request.
 
 use std::borrow::Cow;
+use std::cmp::Ordering;
 
 use http::{HeaderMap, Method};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
@@ -88,6 +89,19 @@ pub(super) fn path(raw: &str) -> Cow<'_, str> {
 
 /// Returns the canonical query: re-encoded, sorted, and omitting the parameter `without`.
 pub(super) fn query(raw: &str, without: Option<&str>) -> String {
+    sorted_query(raw, without, Ord::cmp)
+}
+
+/// Like [`query`], but the values of a repeated parameter keep their order, as `mc` signs them.
+pub(super) fn query_sorted_by_name(raw: &str, without: Option<&str>) -> String {
+    sorted_query(raw, without, |a, b| a.0.cmp(&b.0))
+}
+
+fn sorted_query(
+    raw: &str,
+    without: Option<&str>,
+    compare: fn(&(String, String), &(String, String)) -> Ordering,
+) -> String {
     if raw.is_empty() {
         return String::new();
     }
@@ -98,7 +112,7 @@ pub(super) fn query(raw: &str, without: Option<&str>) -> String {
         .map(|(name, value)| (recode(name, '+', "%20"), recode(value, '+', "%20")))
         .filter(|(name, _)| Some(name.as_str()) != without)
         .collect();
-    pairs.sort();
+    pairs.sort_by(compare);
     let mut out = String::with_capacity(raw.len() + 8);
     for (name, value) in pairs {
         if !out.is_empty() {
@@ -174,6 +188,7 @@ mod tests {
         for (raw, canonical) in table {
             assert_eq!(query(raw, None), canonical, "{raw}");
         }
+        assert_eq!(query_sorted_by_name("b=1&a=z&a=y", None), "a=z&a=y&b=1");
         assert_eq!(
             query("X-Amz-Signature=1&a=2", Some("X-Amz-Signature")),
             "a=2"

@@ -257,19 +257,27 @@ impl ClaimV4 {
     }
 
     /// Returns whether the signature matches the request, or an equivalent one.
+    fn is_signed_by(&self, view: &RequestView<'_>, key: &SigningKey) -> bool {
+        let without = self.expires_secs.map(|_| "X-Amz-Signature");
+        let query = canonical::query(view.query, without);
+        self.is_signed_with_query(view, key, &query) || {
+            let by_name = canonical::query_sorted_by_name(view.query, without);
+            by_name != query && self.is_signed_with_query(view, key, &by_name)
+        }
+    }
+
+    /// Returns whether the signature matches the request with this canonical query.
     ///
     /// The canonical path is tried first, then the path as sent. Clients differ in what they
     /// escape, and both forms decode to the same bytes. Last come the headers as they may have been
     /// before a proxy.
-    fn is_signed_by(&self, view: &RequestView<'_>, key: &SigningKey) -> bool {
-        let without = self.expires_secs.map(|_| "X-Amz-Signature");
-        let query = canonical::query(view.query, without);
+    fn is_signed_with_query(&self, view: &RequestView<'_>, key: &SigningKey, query: &str) -> bool {
         let payload = self.payload.to_text();
         let path = canonical::path(view.path);
         let build = |headers: &HeaderMap, path: &str| {
             let parts = Parts {
                 path,
-                query: &query,
+                query,
                 signed_headers: &self.signed_headers,
                 payload: &payload,
             };
