@@ -156,6 +156,24 @@ def test_existing_objects_are_sent_and_resync_restores_lost_replicas(source, tar
     assert "Completed" in mc("replicate", "resync", "status", f"site/{bucket}")
 
 
+def test_resync_returns_versions_to_the_recreated_bucket_of_their_site(source, target):
+    s3, remote = source.client(), target.client()
+    sites = (s3, bucket := versioned_bucket(source, s3)), (remote, replica := versioned_bucket(target, remote))
+    add_rule(target, replica, source, bucket)
+    versions = [put_version(remote, replica, f"k{number % 2}") for number in range(10)]
+    wait_equal(*sites)
+    assert len({version["VersionId"] for version in versions}) == len(versions)
+    site_client(target)("replicate", "rm", "--all", "--force", f"site/{replica}")
+    site_client(target)("rb", "--force", f"site/{replica}")
+    remote.create_bucket(Bucket=replica)
+    set_versioning(remote, replica, "Enabled")
+    add_rule(source, bucket, target, replica)
+    wait_idle(source, bucket)
+    site_client(source)("replicate", "resync", "start", f"site/{bucket}")
+    wait_idle(source, bucket)
+    assert listing(*sites[0]) == listing(*sites[1]) and len(listing(*sites[1])) > 0
+
+
 def test_outage_with_overflow_and_restart_blocks_no_write_and_loses_no_version(source, target, sites):
     (s3, bucket), (_, replica) = sites
     add_rule(source, bucket, target, replica)

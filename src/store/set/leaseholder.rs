@@ -21,10 +21,13 @@ pub(crate) const LEASE_LOST: Error = Error::Unavailable(Cause::LeaseLost);
 /// A drive rejected the request's fence. No change was sequenced.
 pub(crate) const FENCED: Error = Error::Unavailable(Cause::Fenced);
 
-/// More sequence numbers than one lease can issue.
-const LEASE_SEQUENCES_MAX: u64 = 1 << 48;
+/// The size of the range of sequences that each slot counts in. A lease that exceeds it only shares
+/// version IDs with the next slot.
+const SLOT_SEQUENCES: u64 = 1 << 38;
+/// The size of the ranges of all slots.
+const DEPLOYMENT_SEQUENCES: u64 = SLOT_SEQUENCES * Slot::COUNT as u64;
 
-/// Returns the sequence after which the leases of a deployment start to count, between 2^61 and
+/// Returns the sequence at which the ranges of a deployment's slots begin, between 2^61 and
 /// 2^62. It makes version IDs unique across deployments (decision 0066).
 fn sequence_base(deployment: DeploymentId) -> u64 {
     // Hashed, because version IDs are public and the deployment ID keys the placement of objects.
@@ -106,7 +109,7 @@ impl Leaseholder {
     /// Returns whether this deployment may have issued a sequence number. Earlier releases counted
     /// from zero in every deployment.
     pub(crate) fn may_have_issued(&self, seq: SequenceNumber) -> bool {
-        let counts_from = |base: u64| seq.sequence.wrapping_sub(base) < LEASE_SEQUENCES_MAX;
+        let counts_from = |base: u64| seq.sequence.wrapping_sub(base) < DEPLOYMENT_SEQUENCES;
         counts_from(self.sequence_base) || counts_from(0)
     }
 
@@ -115,14 +118,19 @@ impl Leaseholder {
         let VersionId::Versioned(id) = version else {
             return Ok(false);
         };
-        let has_own_base = id.sequence.wrapping_sub(self.sequence_base) < LEASE_SEQUENCES_MAX;
-        Ok(has_own_base && id > self.last_seq(lease)?)
+        let offset = id.sequence.wrapping_sub(self.slot_base(lease.fence.slot));
+        Ok(offset < SLOT_SEQUENCES && id > self.last_seq(lease)?)
+    }
+
+    /// Returns the sequence after which the leases of a slot start to count.
+    fn slot_base(&self, slot: Slot) -> u64 {
+        self.sequence_base + slot.index() as u64 * SLOT_SEQUENCES
     }
 
     /// Applies a grant to this process, replacing any older lease on the slot.
     pub(crate) fn grant(&self, slot: Slot, epoch: Epoch) {
         let mut sequencer = Sequencer::new(epoch);
-        sequencer.skip_to(SequenceNumber::new(epoch, self.sequence_base));
+        sequencer.skip_to(SequenceNumber::new(epoch, self.slot_base(slot)));
         let state = LeaseState {
             sequencer,
             epoch,
