@@ -229,6 +229,10 @@ impl Link {
     /// Sends a version with MinIO's protocol.
     async fn send(&self, source: Source<'_>, cause: Cause) -> Result<String, Failure> {
         let (header, key) = (&source.found.header, source.key.as_str());
+        if self.remote.alters_key(key).await? {
+            let reason = "MinIO cannot store a key that starts with a slash";
+            return Err(Failure::Rejected(reason.to_owned()));
+        }
         let (remote, id, mut sent) = (self.remote_key(key), header.version.to_string(), 0);
         if id == NULL_VERSION {
             self.check_null_replaceable(key, header.modified).await?;

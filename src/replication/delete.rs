@@ -28,6 +28,9 @@ impl Link {
         id: &str,
         deletion: Deletion,
     ) -> Result<(), Failure> {
+        if self.remote.alters_key(key).await? {
+            return Ok(());
+        }
         let replica = identify(id.to_owned(), deletion.modified_ns);
         // The target may have a null version of its own, and MinIO does not compare the times.
         if id == NULL_VERSION

@@ -152,6 +152,12 @@ impl Remote {
         self.is_sarsen.get_or_try_init(fetch).await.copied()
     }
 
+    /// Returns whether a server with MinIO's protocol would take `key` for another key. MinIO
+    /// removes a leading slash.
+    pub(crate) async fn alters_key(&self, key: &str) -> Result<bool, Error> {
+        Ok(key.starts_with('/') && !self.is_sarsen().await?)
+    }
+
     /// Returns whether versioning is enabled, and the deployment ID if the server is Sarsen.
     pub(crate) async fn fetch_versioning(&self) -> Result<(bool, String), Error> {
         let request = self.request(Method::GET, "").query("versioning", "");

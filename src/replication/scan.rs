@@ -134,7 +134,7 @@ impl Link {
             return Ok(None);
         }
         let key = ObjectKey::parse(key).map_err(|_| store::Error::Damaged)?;
-        let (mut next_request, mut patience) = (None::<Instant>, REQUEST_INTERVAL);
+        let (mut next_request, mut interval) = (None::<Instant>, REQUEST_INTERVAL);
         let (mut pause, mut waiting_since) = (POLL_INTERVAL_MIN, Instant::now());
         let wait_max = WAIT_MAX + Duration::from_secs(header.size / TRANSFER_RATE_MIN);
         loop {
@@ -154,8 +154,8 @@ impl Link {
                 _ => {
                     let request = Receipt::new(self.target, ReceiptState::Requested);
                     self.record(&key, header.version, request).await?;
-                    next_request = Some(Instant::now() + patience);
-                    patience = REQUEST_INTERVAL_MAX.min(patience * 2);
+                    next_request = Some(Instant::now() + interval);
+                    interval = REQUEST_INTERVAL_MAX.min(interval * 2);
                 }
             }
             sleep(pause).await;

@@ -139,6 +139,18 @@ def test_deleting_a_null_version_keeps_the_one_that_minio_had(server, minio):
     assert remote.get_object(Bucket=replica, Key="k")["Body"].read() == minio.endpoint.encode()
 
 
+def test_key_with_a_leading_slash_does_not_replace_another_on_minio(server, minio, sites):
+    (s3, bucket), (remote, replica) = sites
+    add_rule(server, bucket, minio, replica)
+    for key, status in ("doc", "COMPLETED"), ("/doc", "FAILED"):
+        version = {"Bucket": bucket, "Key": key}
+        version["VersionId"] = s3.put_object(**version, Body=key.encode())["VersionId"]
+        wait_for_status(s3, version, status)
+    s3.delete_object(**version)
+    wait_idle(server, bucket)
+    assert remote.get_object(Bucket=replica, Key="doc")["Body"].read() == b"doc"
+
+
 def arn_of(server, bucket):
     return site_client(server, MC).records("replicate", "ls", f"site/{bucket}")[0]["rule"]["Destination"]["Bucket"]
 
