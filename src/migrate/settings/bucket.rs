@@ -8,7 +8,7 @@ use auth::Policy;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 use s3_client::{AdminRequest, ApiRequest, Error, S3Client, child_text};
-use s3_types::{Document, Element, Encryption, S3Error, TagSet, TagTarget};
+use s3_types::{Document, Element, Encryption, EventFilter, EventName, S3Error, TagSet, TagTarget};
 use serde_json::{Value, json};
 use types::BucketName;
 use zip::ZipArchive;
@@ -283,20 +283,32 @@ fn parse_notification(body: &[u8], arns: &[String]) -> Result<Option<Entry>, S3E
     let without_region = |arn: &str| arn.splitn(5, ':').last().unwrap_or_default().to_owned();
     let root = Element::parse(body, NOTIFICATION_ROOT, usize::MAX)?;
     let mut document = Document::new(NOTIFICATION_ROOT);
-    let (mut rules, mut missing) = (BTreeSet::new(), BTreeSet::new());
+    let (mut rules, mut obstacles) = (BTreeSet::new(), BTreeSet::new());
     for rule in &root.children {
         let queue = child_text(rule, "Queue");
         let Some(arn) = arns
             .iter()
             .find(|arn| without_region(arn).eq_ignore_ascii_case(&without_region(queue)))
         else {
-            missing.insert(queue);
+            obstacles.insert(format!(
+                "the target has no notification target {queue}. Configure it first"
+            ));
             continue;
         };
         let events = rule.children.iter().filter(|child| child.name == "Event");
-        let events: BTreeSet<_> = events
+        let events = events
             .map(Element::trimmed_text)
-            .collect::<Result<_, _>>()?;
+            .collect::<Result<Vec<_>, _>>()?;
+        let (events, unsupported): (BTreeSet<_>, BTreeSet<_>) =
+            events.into_iter().partition(|it| is_supported_event(it));
+        obstacles.extend(
+            unsupported
+                .iter()
+                .map(|it| format!("the event {it} is not supported")),
+        );
+        if events.is_empty() {
+            continue;
+        }
         let filter = rule
             .child("Filter")?
             .into_iter()
@@ -325,14 +337,19 @@ fn parse_notification(body: &[u8], arns: &[String]) -> Result<Option<Entry>, S3E
         });
         rules.insert(json!([arn, events, filter]).to_string());
     }
-    let missing = Vec::from_iter(missing).join(", ");
     Ok((!root.children.is_empty()).then(|| Entry {
         document: document.finish(),
         canonical: (!rules.is_empty()).then(|| json!(rules).to_string()),
-        obstacle: (!missing.is_empty()).then(|| {
-            format!("the target has no notification target {missing}. Configure it first")
-        }),
+        obstacle: (!obstacles.is_empty()).then(|| Vec::from_iter(obstacles).join("; ")),
     }))
+}
+
+fn is_supported_event(pattern: &str) -> bool {
+    let filter = EventFilter {
+        events: vec![pattern.to_owned()],
+        ..EventFilter::default()
+    };
+    EventName::ALL.iter().any(|name| filter.matches(*name, ""))
 }
 
 fn write_filter(document: &mut Document, filter: &BTreeMap<String, &str>) {
@@ -365,15 +382,19 @@ mod tests {
             .unwrap()
         };
         let minio = "<Id></Id><Filter><S3Key><FilterRule><Name>prefix</Name><Value></Value>\
-                     </FilterRule></S3Key></Filter><Event>b</Event><Event>a</Event>\
+                     </FilterRule></S3Key></Filter><Event>s3:ObjectRemoved:*</Event><Event>s3:ObjectCreated:*</Event>\
                      <Queue>arn:minio:sqs::one:webhook</Queue>";
-        let sarsen = "<Id>7</Id><Queue>arn:minio:sqs:eu:one:webhook</Queue><Event>a</Event>\
-                      <Event>b</Event>";
-        let unknown = "<Queue>arn:minio:sqs::two:kafka</Queue><Event>a</Event>";
+        let sarsen = "<Id>7</Id><Queue>arn:minio:sqs:eu:one:webhook</Queue><Event>s3:ObjectCreated:*</Event>\
+                      <Event>s3:ObjectRemoved:*</Event>";
+        let unknown = "<Queue>arn:minio:sqs::two:kafka</Queue><Event>s3:ObjectCreated:*</Event>";
         let (source, target) = (parse(&[unknown, minio]).unwrap(), parse(&[sarsen]).unwrap());
         assert!(source.canonical.is_some() && source.canonical == target.canonical);
         assert!(source.obstacle.unwrap().contains("two:kafka"));
         assert!(source.document.contains("sqs:eu:one") && !source.document.contains("kafka"));
         assert!(parse(&[]).is_none());
+        let tiering = format!("{sarsen}<Event>s3:ObjectTransition:*</Event>");
+        let partial = parse(&[&tiering]).unwrap();
+        assert_eq!(partial.canonical, target.canonical);
+        assert!(partial.obstacle.unwrap().contains("s3:ObjectTransition:*"));
     }
 }
