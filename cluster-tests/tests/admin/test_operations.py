@@ -147,9 +147,9 @@ def test_heal_dry_run_repairs_nothing_and_healing_is_traced():
                 "healthy drives before and after two dry runs and a heal",
             )
             wait_until("the heal is traced", lambda: ("heal.Object", f"{bucket}/k") in traced_calls())
-            assert_equal(
-                {name.partition(".")[0] for name, _ in traced_calls()}, {"heal", "scanner", "storage"}, "trace types"
-            )
+            # On a busy machine, a notice reports that the client has missed events.
+            types = {name.partition(".")[0] for name, _ in traced_calls() if name != "trace.Notice"}
+            assert_equal(types, {"heal", "scanner", "storage"}, "trace types")
 
 
 def test_legacy_profiling_and_network_diagnostics_respond(server):
