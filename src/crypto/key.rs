@@ -74,6 +74,13 @@ pub(crate) fn key_commitment(key: &[u8; 32]) -> [u8; 32] {
     commitment
 }
 
+/// Copies a key to the heap. `Box::clone` can leave copies on the stack.
+fn copy_key(bytes: &[u8; 32]) -> Key {
+    let mut key = Key::default();
+    with_stack_wipe(|| key.copy_from_slice(bytes));
+    key
+}
+
 /// Compares in constant time.
 pub(crate) fn verify_equal(a: &[u8], b: &[u8]) -> Result<(), CryptoError> {
     verify_slices_are_equal(a, b).map_err(|_| CryptoError)
@@ -178,8 +185,13 @@ impl Cipher {
 }
 
 /// A key that protects other keys: an SSE-C key, a bucket key or a master key.
-#[derive(Clone)]
 pub struct KeyEncryptionKey(pub(crate) Key);
+
+impl Clone for KeyEncryptionKey {
+    fn clone(&self) -> Self {
+        Self(copy_key(&self.0))
+    }
+}
 
 impl KeyEncryptionKey {
     /// Creates a key from raw bytes.
@@ -206,8 +218,13 @@ impl PartialEq for KeyEncryptionKey {
 }
 
 /// The key of one object, from which the keys of its parts are derived.
-#[derive(Clone)]
 pub struct DataKey(pub(crate) Key);
+
+impl Clone for DataKey {
+    fn clone(&self) -> Self {
+        Self(copy_key(&self.0))
+    }
+}
 
 /// A small encrypted value: `salt (16) ‖ ciphertext ‖ tag (16)`.
 pub type EncryptedValue = Vec<u8>;
@@ -215,9 +232,7 @@ pub type EncryptedValue = Vec<u8>;
 impl DataKey {
     /// Creates a key from fresh random bytes.
     pub fn new(random: &[u8; 32]) -> Self {
-        let mut key = Key::default();
-        key.copy_from_slice(random);
-        Self(key)
+        Self(copy_key(random))
     }
 
     /// Derives the cipher for one part.
