@@ -1,4 +1,4 @@
-import { CalendarClock, Pencil, Plus, Trash2 } from "lucide-preact";
+import { CalendarClock, Plus } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { ALIAS, command, formatBytes, formatCount, plural, visible } from "../../format";
 import {
@@ -10,7 +10,6 @@ import {
   ErrorNotice,
   Facts,
   Form,
-  IconButton,
   Notice,
   PairsEditor,
   Select,
@@ -35,6 +34,7 @@ import {
   dryRun,
   fetchRules,
 } from "./lifecycle-rules";
+import { RuleButtons } from "./rule-buttons";
 
 const ACTION_LABELS: Record<string, string> = {
   "delete-object": "Delete permanently",
@@ -92,18 +92,11 @@ export function Lifecycle({ bucket }: { bucket: string }) {
               {
                 header: "",
                 cell: (rule) => (
-                  <>
-                    <IconButton
-                      icon={Pencil}
-                      label={`Edit ${visible(rule.id)}`}
-                      onClick={() => edit(rule)}
-                    />
-                    <IconButton
-                      icon={Trash2}
-                      label={`Remove ${visible(rule.id)}`}
-                      onClick={() => remove(rule)}
-                    />
-                  </>
+                  <RuleButtons
+                    id={rule.id}
+                    onEdit={() => edit(rule)}
+                    onRemove={() => remove(rule)}
+                  />
                 ),
               },
             ]}

@@ -1,4 +1,4 @@
-import { Copy, Pencil, Plus, RefreshCw, Trash2 } from "lucide-preact";
+import { Copy, Plus, RefreshCw } from "lucide-preact";
 import { useState } from "preact/hooks";
 import {
   ALIAS,
@@ -17,7 +17,6 @@ import {
   Empty,
   Facts,
   FormDialog,
-  IconButton,
   Notice,
   PairsEditor,
   Status,
@@ -45,6 +44,7 @@ import {
   setBandwidth,
   startResync,
 } from "./replication-rules";
+import { RuleButtons } from "./rule-buttons";
 
 const REFRESH_MS = 3000;
 const MIB = 1 << 20;
@@ -129,18 +129,7 @@ function RuleTable({
         {
           header: "",
           cell: (rule) => (
-            <>
-              <IconButton
-                icon={Pencil}
-                label={`Edit ${visible(rule.id)}`}
-                onClick={() => edit(rule)}
-              />
-              <IconButton
-                icon={Trash2}
-                label={`Remove ${visible(rule.id)}`}
-                onClick={() => remove(rule)}
-              />
-            </>
+            <RuleButtons id={rule.id} onEdit={() => edit(rule)} onRemove={() => remove(rule)} />
           ),
         },
       ]}
