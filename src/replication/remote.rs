@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for all requests of a check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
-/// The key that write probes name. They are built to fail.
+/// Object key of the probe writes, which carry a wrong MD5 so that the target stores nothing.
 const PROBE_KEY: &str = "sarsen-replication-check";
 /// How long the result of the probe for encryption is used.
 const PROBE_TTL: Duration = Duration::from_secs(600);

@@ -116,8 +116,8 @@ pub(super) async fn list_entries(
     has_quorum(&listing).then_some(listing)
 }
 
-/// Reads the bodies that `bodies` lacks for `ids`, from one drive after another. Returns whether a
-/// read quorum lacks those that are still missing.
+/// Adds the missing bodies of the entries `ids` to `bodies`, querying the drives in turn. Returns
+/// whether a read quorum has confirmed that the remaining entries do not exist.
 pub(super) async fn read_bodies(
     set: &ErasureSet,
     ids: &[QueueEntryId],

@@ -31,8 +31,8 @@ const QUEUE_FULL: Error = Error::Unavailable(Cause::QueueFull);
 
 /// A target, with rules that send it every change as `KIND KEY SIZE PRINCIPAL`.
 ///
-/// It fails the entries of the key `poison`, rejects those of `invalid`, and takes an hour for those
-/// of `slow`.
+/// Delivery returns `Retry` for the key `poison` and `Rejected` for `invalid`. For the key `slow`,
+/// it takes an hour.
 struct Target {
     id: TargetId,
     limit: BacklogLimit,
