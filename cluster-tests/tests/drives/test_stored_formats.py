@@ -22,7 +22,8 @@ from harness.tls import TlsServer, install_certificate
 from harness.usage import wait_for_exact_usage
 
 ARCHIVES = FIXTURES / "drives"
-VARIABLES = {**PUBLIC_METRICS, "SARSEN_KMS_AUTO_ENCRYPTION": "off"}
+# The archives contain open uploads, which must not expire however old the archives become.
+VARIABLES = {**PUBLIC_METRICS, "SARSEN_KMS_AUTO_ENCRYPTION": "off", "SARSEN_API_STALE_UPLOADS_EXPIRY": "1000000h"}
 MODES = {
     "plain": {},
     "sse-s3": {"ServerSideEncryption": "AES256"},
