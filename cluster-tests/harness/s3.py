@@ -9,7 +9,7 @@ import botocore.session
 from harness import assert_equal
 
 PAST = datetime(2001, 1, 1, tzinfo=UTC)
-FUTURE = datetime(2035, 1, 1, tzinfo=UTC)
+FUTURE = datetime(datetime.now(UTC).year + 8, 1, 1, tzinfo=UTC)
 
 
 CHECKSUMS = {

@@ -162,7 +162,7 @@ def test_every_change_of_a_key_arrives_in_order(server, receiver):
         "content-type": "binary/octet-stream",
         "x-amz-object-lock-legal-hold": "ON",
         "x-amz-object-lock-mode": "GOVERNANCE",
-        "x-amz-object-lock-retain-until-date": "2035-01-01T00:00:00.000Z",
+        "x-amz-object-lock-retain-until-date": f"{FUTURE.year}-01-01T00:00:00.000Z",
     }
 
     put_event_rules(s3, bucket, event_rule(receiver.arn, ["s3:ObjectAccessed:*"]))

@@ -101,7 +101,7 @@ def test_read_preconditions_are_enforced(server):
     s3 = server.client()
     bucket = server.bucket(s3)
     etag = s3.put_object(Bucket=bucket, Key="c", Body=b"abc")["ETag"]
-    past, future = datetime(2001, 1, 1, tzinfo=UTC), datetime(2035, 1, 1, tzinfo=UTC)
+    past, future = datetime(2001, 1, 1, tzinfo=UTC), datetime(datetime.now(UTC).year + 8, 1, 1, tzinfo=UTC)
     for params in ({"IfMatch": etag}, {"IfNoneMatch": '"0"'}, {"IfModifiedSince": past}, {"IfUnmodifiedSince": future}):
         assert_equal(s3.get_object(Bucket=bucket, Key="c", **params)["Body"].read(), b"abc", str(params))
     assert_error("PreconditionFailed", s3.get_object, Bucket=bucket, Key="c", IfMatch='"0"')
