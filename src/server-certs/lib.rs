@@ -4,15 +4,6 @@
 //!
 //! - Files are replaced atomically, so a concurrent reload never reads a partial file.
 //! - A pair loads only if the key matches the certificate.
-//!
-//! # Examples
-//!
-//! ```no_run
-//! use server_certs::files::CertPair;
-//!
-//! let (key, info) = CertPair::in_directory("certs".as_ref()).read(None)?;
-//! # Ok::<(), server_certs::Error>(())
-//! ```
 
 pub mod ca;
 pub mod details;

@@ -10,25 +10,6 @@
 //! - An empty node never bootstraps a cluster while it can reach an existing member.
 //! - Only an authenticated node receives the cluster secret.
 //! - Nodes and pools keep their numbers when the drive arguments change.
-//!
-//! # Examples
-//!
-//! ```no_run
-//! use std::sync::Arc;
-//!
-//! use server_cluster::{ClusterError, PeerAcceptor, StartedNode, start_node, start_single_node};
-//!
-//! async fn start(
-//!     config: &server_config::Config,
-//!     acceptor: Option<&Arc<PeerAcceptor>>,
-//!     control: &Arc<server_host::shutdown::ServiceControl>,
-//! ) -> Result<StartedNode, ClusterError> {
-//!     match acceptor {
-//!         Some(acceptor) => start_node(config, acceptor, control).await,
-//!         None => start_single_node(config).await,
-//!     }
-//! }
-//! ```
 
 mod acceptor_storage;
 mod admitted_drives;

@@ -5,17 +5,6 @@
 //! - This crate writes nothing to disk.
 //! - Runtime settings are stored in the cluster state. The configuration is recomputed with
 //!   [`Config::with_settings`] whenever they change.
-//!
-//! # Examples
-//!
-//! ```no_run
-//! use server_config::{Command, ProcessEnvironment, read};
-//!
-//! if let Command::Serve(config) = read(std::env::args_os(), &ProcessEnvironment)? {
-//!     println!("{} pools", config.pools.len());
-//! }
-//! # Ok::<(), server_config::Error>(())
-//! ```
 
 mod acme;
 mod certs_command;

@@ -5,16 +5,6 @@
 //! - Producers never block. Records beyond the queue limits are dropped and counted.
 //! - Records are written to disk and sent from there, so queued records survive a restart or power
 //!   cut. If no disk is writable, they are queued in memory.
-//!
-//! # Examples
-//!
-//! ```no_run
-//! fn publish(targets: &server_delivery::Outboxes, record: &serde_json::Value) {
-//!     for outbox in targets.active() {
-//!         outbox.push(record);
-//!     }
-//! }
-//! ```
 
 mod disk_queue;
 mod file;

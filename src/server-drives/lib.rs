@@ -9,16 +9,6 @@
 //! - A position in an erasure set keeps its [`drive_handle::DriveHandle`] when its drive changes.
 //! - A drive that lost acknowledged writes counts toward quorum again only after a rebuild, unless
 //!   an operator accepts the loss.
-//!
-//! # Examples
-//!
-//! ```no_run
-//! use server_drives::discovery::{DiscoveryError, open_single_node};
-//!
-//! fn count_sets(config: &server_config::Config) -> Result<usize, DiscoveryError> {
-//!     Ok(open_single_node(config)?.sets.len())
-//! }
-//! ```
 
 pub mod activation;
 #[cfg(test)]

@@ -5,13 +5,6 @@
 //!
 //! - Reading a metric or limit never fails: a value that the host does not provide has a default.
 //! - The `Debug` output of a [`secret::Secret`] never shows its value.
-//!
-//! # Examples
-//!
-//! ```no_run
-//! let budget_bytes = server_host::memory_max() / 4;
-//! let connections_max = server_host::descriptors_max() / 2;
-//! ```
 
 pub mod allocator;
 pub mod fs_check;

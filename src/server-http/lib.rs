@@ -8,21 +8,6 @@
 //! - Connections, concurrent requests and the memory of unauthenticated requests are bounded.
 //! - A panic in a request handler does not stop the server.
 //! - Forwarding headers are accepted only from trusted proxies.
-//!
-//! # Examples
-//!
-//! ```no_run
-//! use server_http::listen::{BindError, HttpServer, Service, bind};
-//!
-//! async fn serve(
-//!     server: HttpServer<impl Service>,
-//!     address: &server_config::Address,
-//!     stop: tokio::sync::watch::Receiver<bool>,
-//! ) -> Result<(), BindError> {
-//!     server.serve(bind(address).await?, stop).await;
-//!     Ok(())
-//! }
-//! ```
 
 pub mod admission;
 pub mod client_load;

@@ -7,15 +7,6 @@
 //!
 //! - A single node runs the same code as a cluster, without a node admin client.
 //! - Every request to a peer has a time limit.
-//!
-//! # Example
-//!
-//! ```no_run
-//! fn is_healed(node: &server_node::local_node::LocalNode) -> bool {
-//!     let (_online_drives, is_healed) = node.health_summary();
-//!     is_healed
-//! }
-//! ```
 
 pub mod bucket_usage;
 pub mod ca_rotation;

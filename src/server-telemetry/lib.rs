@@ -5,16 +5,6 @@
 //! - A slow subscriber or webhook never delays a request; it loses events instead.
 //! - Credentials are redacted from traces and audit records.
 //! - Probes and metrics read the node's state through [`router::MonitoredNode`].
-//!
-//! # Examples
-//!
-//! ```no_run
-//! use server_telemetry::{log_buffer::LogBuffer, logging};
-//!
-//! fn start_logging(config: &server_config::Config) -> Result<(), logging::Error> {
-//!     logging::start(&config.output, &LogBuffer::new())
-//! }
-//! ```
 
 pub mod broadcast;
 pub mod health;
