@@ -1,4 +1,4 @@
-//! Tests on a completely full disk. They are skipped if mounting is not permitted.
+//! Tests on a completely full disk. `scripts/test --full` runs them.
 
 use std::fs::File;
 use std::io::Write;
@@ -17,8 +17,8 @@ use crate::files::{TestMount, format};
 use crate::queue_entry::QueueWrite;
 
 /// Mounts a file system of `size` and formats it as a drive.
-pub(super) fn formatted_mount(size: &str) -> Option<TestMount> {
-    let disk = TestMount::new(size)?;
+pub(super) fn formatted_mount(size: &str) -> TestMount {
+    let disk = TestMount::new(size);
     let geometry = types::Geometry::new(2, 2).unwrap();
     format(
         disk.path(),
@@ -28,7 +28,7 @@ pub(super) fn formatted_mount(size: &str) -> Option<TestMount> {
         None,
     )
     .unwrap();
-    Some(disk)
+    disk
 }
 
 /// Uses up all free space.
@@ -96,10 +96,9 @@ pub(super) fn wait_until(message: &str, condition: impl Fn() -> bool) {
 
 /// A heal scan would otherwise copy a backlog into the space that deletions need.
 #[test]
+#[ignore = "needs root"]
 fn full_drive_removes_queue_entries_but_inserts_none() {
-    let Some(disk) = formatted_mount("256m") else {
-        return;
-    };
+    let disk = formatted_mount("256m");
     runtime().block_on(async {
         let drive = open_drive(disk.path());
         drive.commit(commit_with_entry(0)).await.unwrap();
@@ -121,10 +120,9 @@ fn full_drive_removes_queue_entries_but_inserts_none() {
 
 /// A full drive must accept metadata KV writes, even after deletions have used all of their space.
 #[test]
+#[ignore = "needs root"]
 fn deletions_leave_space_for_startup_writes() {
-    let Some(disk) = formatted_mount("256m") else {
-        return;
-    };
+    let disk = formatted_mount("256m");
     let runtime = runtime();
     let (drive, stored) = runtime.block_on(async {
         let (drive, stored) = open_full_drive(&disk).await;
@@ -154,10 +152,9 @@ fn deletions_leave_space_for_startup_writes() {
 
 /// Large objects and other programs fill the disk without adding load to the log.
 #[test]
+#[ignore = "needs root"]
 fn drive_with_empty_log_prepares_for_full_disk() {
-    let Some(disk) = formatted_mount("256m") else {
-        return;
-    };
+    let disk = formatted_mount("256m");
     let runtime = runtime();
     let drive = open_drive(disk.path());
     let other = File::create(disk.path().join("other")).unwrap();
@@ -187,10 +184,9 @@ fn drive_with_empty_log_prepares_for_full_disk() {
 
 /// The log space used by startups must be reclaimed, even with no free space for a run.
 #[test]
+#[ignore = "needs root"]
 fn full_drive_restarts_repeatedly() {
-    let Some(disk) = formatted_mount("256m") else {
-        return;
-    };
+    let disk = formatted_mount("256m");
     let runtime = runtime();
     let (drive, stored) = runtime.block_on(open_full_drive(&disk));
     let mut written = drive.log_positions().0;
@@ -219,10 +215,9 @@ fn full_drive_restarts_repeatedly() {
 
 /// Deletions must reclaim log space even on a completely full disk.
 #[test]
+#[ignore = "needs root"]
 fn full_drive_accepts_data_after_deletions() {
-    let Some(disk) = formatted_mount("256m") else {
-        return;
-    };
+    let disk = formatted_mount("256m");
     let runtime = runtime();
     let (drive, stored) = runtime.block_on(open_full_drive(&disk));
     drop(drive);

@@ -84,10 +84,9 @@ fn empty_drive_uses_at_most_16_mib() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn small_disk_fills_up_and_accepts_data_after_deletions() {
-    let Some(disk) = formatted_mount("64m") else {
-        return;
-    };
+    let disk = formatted_mount("64m");
     let drive = open_with(disk.path(), frequent_reviews());
     let put = |number, sequence| {
         runtime().block_on(async { drive.commit(commit(&name(number), sequence, 60_000)).await })

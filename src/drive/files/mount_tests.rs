@@ -1,4 +1,4 @@
-//! Tests that need their own file system. They are skipped if mounting is not permitted.
+//! Tests that need their own file system. `scripts/test --full` runs them.
 
 use bytes::Bytes;
 use types::{BucketId, DataId, ObjectKey};
@@ -19,10 +19,9 @@ fn test_key() -> RecordKey {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn distinguishes_mount_from_underlying_directory() {
-    let Some(mounted) = TestMount::new(SIZE) else {
-        return;
-    };
+    let mounted = TestMount::new(SIZE);
     assert_eq!(inspect(mounted.path()), PathState::Empty { mounted: true });
     let formatted = format_at(mounted.path()).unwrap();
     assert!(formatted.mounted);
@@ -48,10 +47,9 @@ fn distinguishes_mount_from_underlying_directory() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn full_disk_fails_write_and_leaves_no_partial_file() {
-    let Some(mounted) = TestMount::new(SIZE) else {
-        return;
-    };
+    let mounted = TestMount::new(SIZE);
     format_at(mounted.path()).unwrap();
     let root = DriveRoot::open(mounted.path(), &sample().identity).unwrap();
     let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
@@ -73,10 +71,9 @@ fn full_disk_fails_write_and_leaves_no_partial_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn read_only_mount_serves_reads() {
-    let Some(mounted) = TestMount::new(SIZE) else {
-        return;
-    };
+    let mounted = TestMount::new(SIZE);
     let formatted = format_at(mounted.path()).unwrap();
     let data = DataId::from_bytes([1; 16]);
     {

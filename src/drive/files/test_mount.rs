@@ -9,12 +9,13 @@ use super::TempDir;
 pub(crate) struct TestMount(TempDir);
 
 impl TestMount {
-    /// Mounts a tmpfs of `size`, in `mount` syntax. Returns `None` if mounting is not permitted.
-    pub(crate) fn new(size: &str) -> Option<Self> {
+    /// Mounts a tmpfs of `size`, in `mount` syntax. Panics if mounting is not permitted.
+    pub(crate) fn new(size: &str) -> Self {
         let dir = TempDir::new();
         let size = format!("size={size}");
         let mount = ["-t", "tmpfs", "-o", &size, "tmpfs"];
-        run("mount", &mount, dir.path()).then_some(Self(dir))
+        assert!(run("mount", &mount, dir.path()), "cannot mount a tmpfs");
+        Self(dir)
     }
 
     pub(crate) fn dir(&self) -> &TempDir {

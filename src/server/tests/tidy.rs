@@ -314,6 +314,15 @@ fn unlisted_stubs(files: &[Source]) -> Vec<String> {
         .collect()
 }
 
+/// The folders that may have ignored tests, and the reasons that those tests may give. `scripts/test
+/// --full` or `scripts/soak` runs them, unless they are tools.
+const IGNORED_TESTS: [(&str, &str); 4] = [
+    ("src/drive/", "needs root"),
+    ("src/store/tests/objects/", "scripts/soak races"),
+    ("src/maintenance/tests/sim/", "scripts/soak mutants"),
+    ("src/maintenance/tests/sim/", "a tool; see README.md"),
+];
+
 /// Finds markers of unfinished work and machine-specific paths. The patterns are split so that this
 /// file passes.
 fn banned_markers(files: &[Source]) -> Vec<String> {
@@ -329,10 +338,10 @@ fn banned_markers(files: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files {
         for (number, line) in (1..).zip(file.text.lines()) {
-            // That suite runs these tests, so they are not disabled.
-            if file.path.starts_with("src/store/tests/objects/")
-                && line.ends_with("= \"scripts/soak races\"]")
-            {
+            let is_run_by_script = |(folder, reason): &(&str, &str)| {
+                file.path.starts_with(folder) && line.ends_with(&format!("= \"{reason}\"]"))
+            };
+            if IGNORED_TESTS.iter().any(is_run_by_script) {
                 continue;
             }
             for word in banned.iter().filter(|word| line.contains(**word)) {
