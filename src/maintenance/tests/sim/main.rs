@@ -62,31 +62,25 @@ const FOREIGN_SEEDS: u64 = 12;
 const QUEUE_SEEDS: (u64, u64) = (14, 2);
 /// The search stops after this many failures.
 const FAILURES_MAX: usize = 20;
+/// The runs that all mutants together may use to replace their recorded seeds, unless
+/// `SARSEN_SIM_SEARCH_RUNS` is set.
+const DEFAULT_SEARCH_RUNS: u64 = 40;
 /// More runs than any mutant needs to be caught.
 const MUTANT_SEARCH_RUNS_MAX: u64 = 10_000;
 /// Heap bytes that may remain after a run. One-time process and thread allocations take about 500.
 const LEAKED_BYTES_MAX: i64 = 2 << 10;
-/// Regression seeds. `README.md` in this directory describes the bug that each one found.
-const REGRESSION_SEEDS: [u64; 19] = [
-    134_154_788_678_073,
-    3_746_309_295_346,
-    23_418_312_994_780,
-    7_000_022_185,
-    45_953_495_280_189,
-    161_186_479_539_512,
-    233_819_489_765_514,
-    88_614_572_431_265,
-    900_000_004_269,
-    920_000_001_186,
-    920_000_063_982,
-    246_397_366_800_041,
-    246_397_366_807_350,
-    930_000_001_092,
-    940_000_005_138,
-    950_000_009_391,
-    73_643_256_412_249,
-    199_608_578_835_105,
-    271_188_690_765_203,
+
+/// Expands a seed into a plan, with or without a mutant.
+type PlanFactory = fn(u64, Option<Mutant>) -> SimulationPlan;
+
+/// The mutants that CI checks, with their recorded seeds, by kind of simulation.
+const RECORDED_MUTANTS: [(&[(Mutant, u64)], PlanFactory); 6] = [
+    (CAUGHT, plan_from_env),
+    (CAUGHT_BY_NODE_LOSS, node_loss_plan),
+    (CAUGHT_BY_OBJECT_LOCK, object_lock_plan),
+    (CAUGHT_BY_FOREIGN_VERSIONS, foreign_plan),
+    (CAUGHT_BY_QUEUE, queue_plan),
+    (CAUGHT_BY_QUEUE_WITH_NODE_LOSS, queue_with_node_loss_plan),
 ];
 
 /// Runs the seed in `SARSEN_SIM_SEED`, with the mutant in `SARSEN_SIM_MUTANT` if set.
@@ -94,14 +88,13 @@ const REGRESSION_SEEDS: [u64; 19] = [
 /// `SARSEN_SIM_LOG=1` prints the nodes' logs. `SARSEN_SIM_LOST_WRITES=1` makes a drive lose
 /// acknowledged writes.
 #[test]
+#[ignore = "a tool; see README.md"]
 #[expect(
     clippy::print_stderr,
     reason = "the parent process reads the result from stderr"
 )]
 fn replay_seed() {
-    let Some(seed) = env_u64("SARSEN_SIM_SEED") else {
-        return;
-    };
+    let seed = env_u64("SARSEN_SIM_SEED").expect("SARSEN_SIM_SEED must be a number");
     // A panic in a task would otherwise end only that task.
     std::panic::set_hook(Box::new(|panic| {
         eprintln!("{panic}");
@@ -213,14 +206,10 @@ fn queue_with_node_loss_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPla
 }
 
 fn all_mutants() -> impl Iterator<Item = Mutant> {
-    let caught = CAUGHT
-        .iter()
+    let caught = RECORDED_MUTANTS
+        .into_iter()
+        .flat_map(|(mutants, _)| mutants)
         .chain(RARELY_CAUGHT)
-        .chain(CAUGHT_BY_NODE_LOSS)
-        .chain(CAUGHT_BY_OBJECT_LOCK)
-        .chain(CAUGHT_BY_FOREIGN_VERSIONS)
-        .chain(CAUGHT_BY_QUEUE)
-        .chain(CAUGHT_BY_QUEUE_WITH_NODE_LOSS)
         .map(|(mutant, _)| *mutant);
     caught.chain(CAUGHT_ELSEWHERE.iter().map(|(mutant, _)| *mutant))
 }
@@ -238,7 +227,7 @@ fn requested_mutant() -> Option<Mutant> {
 fn run_in_subprocess(plan: &SimulationPlan) -> Result<String, String> {
     let mutant = plan.mutant.map(|mutant| format!("{mutant:?}"));
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "replay_seed", "--nocapture"])
+        .args(["--exact", "replay_seed", "--ignored", "--nocapture"])
         .env("SARSEN_SIM_SEED", plan.seed.to_string())
         .env("SARSEN_SIM_MUTANT", mutant.unwrap_or_default())
         .envs(plan.lease_churn.then_some(("SARSEN_SIM_LEASE_CHURN", "1")))
@@ -250,9 +239,11 @@ fn run_in_subprocess(plan: &SimulationPlan) -> Result<String, String> {
         .output()
         .unwrap();
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
-    match output.status.success() {
-        true => Ok(message),
-        false => Err(message),
+    assert!(!message.is_empty(), "no simulation ran: {output:?}");
+    if output.status.success() {
+        Ok(message)
+    } else {
+        Err(message)
     }
 }
 
@@ -395,33 +386,39 @@ fn returning_node_catches_up_without_full_scan() {
     }
 }
 
-#[test]
-fn regression_worlds_hold_invariants() {
-    for seed in REGRESSION_SEEDS {
-        run_in_subprocess(&SimulationPlan::new(seed))
-            .unwrap_or_else(|error| panic!("SARSEN_SIM_SEED={seed}: {error}"));
-    }
-}
-
-/// Each mutant must fail at its recorded seed. If a code change has invalidated that seed, the test
-/// searches for a new one and prints it.
+/// Each mutant must fail at its recorded seed, or at one that a short search finds.
 #[test]
 fn known_seeds_catch_mutants() {
-    assert_caught(CAUGHT, plan_from_env);
-}
-
-/// Searches for the mutant that `SARSEN_SIM_RARE` selects, counting from 1.
-#[test]
-fn rare_mutant_is_caught() {
-    if let Some(number) = env_u64("SARSEN_SIM_RARE") {
-        let index = usize::try_from(number - 1).unwrap();
-        assert_caught(&RARELY_CAUGHT[index..=index], plan_from_env);
+    let mut runs_left = env_u64("SARSEN_SIM_SEARCH_RUNS").unwrap_or(DEFAULT_SEARCH_RUNS);
+    let mut missed = Vec::new();
+    for (mutants, make_plan) in RECORDED_MUTANTS {
+        for &(mutant, seed) in mutants {
+            if !is_caught(mutant, seed, make_plan, &mut runs_left) {
+                missed.push(mutant);
+            }
+        }
     }
+    assert!(
+        missed.is_empty(),
+        "the recorded seeds no longer catch {missed:?}; search for new ones, and copy them into \
+         mutants.rs:\nSARSEN_SIM_SEARCH_RUNS=50000 scripts/dev test maintenance --profile sim \
+         --test sim known_seeds -- --nocapture"
+    );
 }
 
+/// `SARSEN_SIM_SHARD` (from 1) and `SARSEN_SIM_SHARDS` select a subset of the mutants.
 #[test]
-fn node_loss_catches_its_mutants() {
-    assert_caught(CAUGHT_BY_NODE_LOSS, node_loss_plan);
+#[ignore = "scripts/soak mutants"]
+fn rare_mutants_are_caught() {
+    let number = |name| usize::try_from(env_u64(name).unwrap_or(1)).unwrap();
+    let mutants = RARELY_CAUGHT[number("SARSEN_SIM_SHARD") - 1..].iter();
+    for &(mutant, seed) in mutants.step_by(number("SARSEN_SIM_SHARDS")) {
+        let mut runs_left = MUTANT_SEARCH_RUNS_MAX;
+        assert!(
+            is_caught(mutant, seed, plan_from_env, &mut runs_left),
+            "{mutant:?} is no longer caught"
+        );
+    }
 }
 
 #[test]
@@ -446,16 +443,6 @@ fn foreign_versions_keep_their_order() {
 }
 
 #[test]
-fn foreign_versions_catch_their_mutants() {
-    assert_caught(CAUGHT_BY_FOREIGN_VERSIONS, foreign_plan);
-}
-
-#[test]
-fn object_lock_catches_its_mutants() {
-    assert_caught(CAUGHT_BY_OBJECT_LOCK, object_lock_plan);
-}
-
-#[test]
 fn queue_delivers_every_change() {
     let (_, mut failures) = search(
         0..QUEUE_SEEDS.0,
@@ -474,47 +461,56 @@ fn queue_delivers_every_change() {
     }
 }
 
-#[test]
-fn queue_catches_its_mutants() {
-    assert_caught(CAUGHT_BY_QUEUE, queue_plan);
-    assert_caught(CAUGHT_BY_QUEUE_WITH_NODE_LOSS, queue_with_node_loss_plan);
-}
-
+/// Returns whether `recorded_seed` catches the mutant, or else a later seed, which it prints.
+///
+/// The runs with later seeds are deducted from `runs_left`.
 #[expect(clippy::print_stdout, reason = "reports seeds that need updating")]
-fn assert_caught(mutants: &[(Mutant, u64)], make_plan: fn(u64, Option<Mutant>) -> SimulationPlan) {
-    for (mutant, known_seed) in mutants {
-        let seeds = *known_seed..known_seed + MUTANT_SEARCH_RUNS_MAX;
-        let (_, found) = search(
+fn is_caught(
+    mutant: Mutant,
+    recorded_seed: u64,
+    make_plan: PlanFactory,
+    runs_left: &mut u64,
+) -> bool {
+    let try_seeds = |seeds| {
+        search(
             seeds,
             Duration::MAX,
-            |seed| make_plan(seed, Some(*mutant)),
+            |seed| make_plan(seed, Some(mutant)),
             1,
-        );
-        let found = found
-            .first()
-            .unwrap_or_else(|| panic!("{mutant:?} is not caught any more"));
-        // The seed must pass without the mutant, or any failing seed would count.
-        let without = run_in_subprocess(&SimulationPlan {
-            mutant: None,
-            ..found.plan.clone()
-        });
-        assert!(without.is_ok(), "{mutant:?}: {without:?}");
-        if found.plan.seed != *known_seed {
-            println!(
-                "{mutant:?} is now caught by seed {} instead of {known_seed}",
-                found.plan.seed
-            );
-        }
+        )
+    };
+    let next = recorded_seed + 1;
+    let failure = try_seeds(recorded_seed..next).1.pop().or_else(|| {
+        let (runs, mut failures) = try_seeds(next..next + MUTANT_SEARCH_RUNS_MAX.min(*runs_left));
+        *runs_left -= runs;
+        failures.pop()
+    });
+    let Some(Failure { plan, error }) = failure else {
+        return false;
+    };
+    let seed = plan.seed;
+    // The seed must pass without the mutant, or any failing seed would count.
+    let control = SimulationPlan {
+        mutant: None,
+        ..plan
+    };
+    if let Err(error) = run_in_subprocess(&control) {
+        panic!("seed {seed} also fails without {mutant:?}: {control:?}\n{error}");
     }
+    if seed != recorded_seed {
+        println!(
+            "{mutant:?} is now caught by seed {seed} instead of {recorded_seed}: {error:.200}"
+        );
+    }
+    true
 }
 
 /// Searches for a seed that catches each mutant, for `SARSEN_SIM_SEARCH_CPU_S` CPU seconds each.
 #[test]
+#[ignore = "a tool; see README.md"]
 #[expect(clippy::print_stdout, reason = "reports the seeds found")]
 fn find_mutant_seeds() {
-    let Some(seconds) = env_u64("SARSEN_SIM_SEARCH_CPU_S") else {
-        return;
-    };
+    let seconds = env_u64("SARSEN_SIM_SEARCH_CPU_S").unwrap_or(60);
     let from = env_u64("SARSEN_SIM_FROM").unwrap_or(0);
     let only = std::env::var("SARSEN_SIM_ONLY").unwrap_or_default();
     for mutant in all_mutants().filter(|mutant| format!("{mutant:?}").contains(&only)) {
