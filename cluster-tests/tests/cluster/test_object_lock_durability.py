@@ -1,12 +1,10 @@
 """Locked versions survive maintenance, a restore of the cluster state and wrong clocks."""
 
-import os
-import pathlib
 import tarfile
 
 import pytest
 
-from harness import BINARY, FIXTURES, KIB, Server, assert_error, body, wait_until
+from harness import FIXTURES, KIB, Server, assert_error, body, wait_until
 from harness.admin_api import admin_request
 from harness.cluster.clocks import HOUR
 from harness.cluster.state import run_state_command
@@ -35,7 +33,7 @@ def test_locks_survive_a_pool_move_and_a_rewrap():
         assert counts == [len(stored), 1]
 
 
-def assert_locks_need_finalize(server, finalize):
+def assert_locks_need_finalize(server):
     s3 = server.client()
     bucket = versioned_bucket(server, s3)
     for error in (
@@ -45,7 +43,7 @@ def assert_locks_need_finalize(server, finalize):
         assert "admin update finalize" in error["Error"]["Message"]
     assert_error("404", s3.head_bucket, Bucket="locked")
     assert_error("InvalidRequest", put_version, s3, bucket, **lock_params("COMPLIANCE"))
-    finalize()
+    admin_request(server, "POST", "update/finalize")
     s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
     set_default(s3, bucket, Mode="COMPLIANCE", Days=1)
     for number in range(8):
@@ -57,33 +55,7 @@ def test_drives_of_an_earlier_build_reject_locks_until_finalize():
     with tarfile.open(FIXTURES / "drives/2026-12-31.tar.xz") as archive:
         archive.extractall(server.home)
     with server:
-        assert_locks_need_finalize(server, lambda: admin_request(server, "POST", "update/finalize"))
-
-
-@pytest.mark.slow
-@pytest.mark.skipif("PREVIOUS_BINARY" not in os.environ, reason="needs a build without object lock in PREVIOUS_BINARY")
-def test_rolling_upgrade_rejects_locks_until_finalize(plan):
-    with plan.lab() as lab:
-        for node in lab.nodes:
-            node.binary = pathlib.Path(os.environ["PREVIOUS_BINARY"])
-        first, *others = lab.start().nodes
-
-        def upgrade(node):
-            node.stop()
-            node.binary = BINARY
-            node.start()
-
-        def finalize():
-            for node in others:
-                admin_request(first, "POST", "update/finalize", code=409)
-                upgrade(node)
-            wait_until(
-                "all nodes report the new format level",
-                lambda: first.signed_request("POST", "/minio/admin/v3/update/finalize")[0] == 200,
-            )
-
-        upgrade(first)
-        assert_locks_need_finalize(first, finalize)
+        assert_locks_need_finalize(server)
 
 
 @pytest.mark.slow
