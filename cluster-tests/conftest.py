@@ -8,7 +8,7 @@ import signal
 
 import pytest
 
-from harness import BINARY, Server
+from harness import BINARY, Server, logs, selection
 from harness.cluster.plan import Plan
 from harness.isolation import enter_mount_namespace
 from harness.releases import Releases
@@ -16,20 +16,22 @@ from harness.shared import SharedDeployment
 
 TEST_PASSED_KEY = pytest.StashKey[bool]()
 CPU_AT_START = pytest.StashKey[float]()
+LONG_TIMEOUT_SECONDS = 900
 CLEANUP_TIMEOUT_SECONDS = 30
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 worker_pids = []
 
 
-def pytest_addoption(parser):
+def pytest_addoption(parser, pluginmanager):
+    for plugin in logs, selection:
+        pluginmanager.register(plugin)
     group = parser.getgroup("cluster", "cluster tests")
     group.addoption("--seconds", type=float, default=30, help="duration of each workload under faults (default 30)")
     group.addoption("--rounds", type=int, default=1, help="repetitions of tests that run in rounds (default 1)")
     group.addoption("--nodes", type=int, default=4, help="nodes per cluster (default 4)")
     group.addoption("--drives", type=int, default=4, help="drives per node (default 4)")
     group.addoption("--seed", help="seed for fault schedules and workloads (default: random)")
-    parser.addoption("--shard", default="1/1", metavar="N/TOTAL", help="run only shard N of the selected tests")
 
 
 def pytest_configure(config):
@@ -73,19 +75,20 @@ def pytest_generate_tests(metafunc):
         metafunc.parametrize("server", targets, indirect=True)
 
 
-@pytest.hookimpl(trylast=True)  # After -k and -m have been applied.
 def pytest_collection_modifyitems(config, items):
     option = config.option
-    shard, total = map(int, option.shard.split("/"))
-    items[:] = items[shard - 1 :: total]
     for item in items:
         if item.get_closest_marker("root") and os.geteuid() != 0:
             item.add_marker(pytest.mark.skip(reason="needs root"))
         if (minimum := item.get_closest_marker("min_nodes")) and option.nodes < minimum.args[0]:
             item.add_marker(pytest.mark.skip(reason=f"needs at least {minimum.args[0]} nodes"))
-        # The default timeout grows with the requested duration.
-        if "plan" in item.fixturenames and option.timeout is None:
-            item.add_marker(pytest.mark.timeout(float(config.getini("timeout")) * option.rounds + 3 * option.seconds))
+        if option.timeout is None:
+            is_long = item.get_closest_marker("slow") or item.get_closest_marker("timing")
+            seconds = LONG_TIMEOUT_SECONDS if is_long else float(config.getini("timeout"))
+            # The timeout grows with the requested duration.
+            if "plan" in item.fixturenames:
+                seconds = seconds * option.rounds + 3 * option.seconds
+            item.add_marker(pytest.mark.timeout(seconds))
 
 
 @pytest.hookimpl(wrapper=True)
@@ -129,7 +132,7 @@ def plan(pytestconfig):
 
 @pytest.fixture(scope="session")
 def releases():
-    """A signing key and its release bundles. Builds the next release if necessary."""
+    """A signing key and its release bundles. The next release is built on first use."""
     with contextlib.closing(Releases()) as releases:
         yield releases
 

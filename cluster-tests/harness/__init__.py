@@ -6,6 +6,7 @@ from harness.ports import free_port, free_ports
 from harness.server import Server
 from harness.settings import (
     BINARY,
+    CLOCK_ENV,
     FIXTURES,
     KIB,
     LOG_ENV,
@@ -25,6 +26,7 @@ from harness.signing import mac, sha256, sign, signing_key
 
 __all__ = [
     "BINARY",
+    "CLOCK_ENV",
     "FIXTURES",
     "KIB",
     "LOG_ENV",

@@ -6,7 +6,7 @@ import os
 import subprocess
 import time
 
-from harness import BINARY, PASSWORD, USER, assert_equal
+from harness import BINARY, CLOCK_ENV, PASSWORD, USER, assert_equal
 
 
 class Client:
@@ -17,7 +17,7 @@ class Client:
         self.home.mkdir()
         self.program = self.home / name
         self.program.symlink_to(BINARY)
-        self.variables = {"PATH": os.environ["PATH"], "HOME": str(self.home), "LANG": "C.UTF-8"}
+        self.variables = {"PATH": os.environ["PATH"], "HOME": str(self.home), "LANG": "C.UTF-8", **CLOCK_ENV}
 
     def spawn(self, *args, **kwargs):
         return subprocess.Popen(

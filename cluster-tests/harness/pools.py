@@ -5,7 +5,7 @@ import subprocess
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import BINARY, KIB, MIB, PASSWORD, USER, assert_equal, body, wait_until
+from harness import BINARY, CLOCK_ENV, KIB, MIB, PASSWORD, USER, assert_equal, body, wait_until
 
 SIZES = [0, 100, 9 * KIB, 130 * KIB, MIB + 1]
 
@@ -59,7 +59,7 @@ def admin_command(server, command, action, *arguments, stdin=""):
         url = f"http://{USER}:{PASSWORD}@{server.address}"
         result = subprocess.run(
             [BINARY, "admin", command, action, "node", *map(str, arguments)],
-            env={"PATH": os.environ["PATH"], "HOME": home, "SARSEN_HOST_node": url},
+            env={"PATH": os.environ["PATH"], "HOME": home, "SARSEN_HOST_node": url, **CLOCK_ENV},
             input=stdin,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -43,7 +43,7 @@ class Releases:
         self.key, public = self.directory / "release.key", self.directory / "release.pub"
         output("minisign", "-G", "-W", "-s", self.key, "-p", public)
         self.public_key = public.read_text().split()[-1]
-        self.old, self.new = version_of(BINARY), version_of(next_binary())
+        self.old = version_of(BINARY)
         handler = functools.partial(RedirectingHandler, directory=self.directory)
         self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
@@ -60,6 +60,10 @@ class Releases:
         command = [ROOT / "scripts/release", "--bundle-only", "--key", self.key, "--output", self.directory]
         output(*command, env={**os.environ, "SARSEN_BINARY": str(binary)})
         return next(self.directory.glob(f"sarsen-{version_of(binary)}-*.bundle"))
+
+    @functools.cached_property
+    def new(self):
+        return version_of(next_binary())
 
     @functools.cached_property
     def next(self):

@@ -15,8 +15,20 @@ from botocore.config import Config
 
 from harness.assertions import assert_equal
 from harness.headers import response_headers
+from harness.logs import PANIC, ServerLog, read_file
 from harness.ports import free_port
-from harness.settings import BINARY, LOG_ENV, PASSWORD, REGION, SECRET, SECRET_NAME, START_SECONDS, TOOLS, USER
+from harness.settings import (
+    BINARY,
+    CLOCK_ENV,
+    LOG_ENV,
+    PASSWORD,
+    REGION,
+    SECRET,
+    SECRET_NAME,
+    START_SECONDS,
+    TOOLS,
+    USER,
+)
 from harness.signing import sign
 
 
@@ -37,6 +49,8 @@ class Server:
             self.add_pool(count)
         self.port = free_port()
         self.log = self.home / "server.log"
+        self.cleared_log = ""
+        self.full_log = ServerLog(f"server-{self.port}", lambda: self.cleared_log + read_file(self.log))
         self.process = None
         self.buckets = 0
 
@@ -45,24 +59,33 @@ class Server:
             return self.start()
         except BaseException:
             self.kill()
-            shutil.rmtree(self.home, ignore_errors=True)
+            self.remove_home()
             raise
 
     def __exit__(self, kind, error, trace):
         self.kill()
         try:
             if kind:
-                print(f"--- end of {self.log}\n{self.log.read_text(errors='replace')[-3000:]}---", flush=True)
+                print(f"--- end of {self.log}\n{read_file(self.log)[-3000:]}---", flush=True)
             else:
                 self.check_log()
         finally:
-            shutil.rmtree(self.home, ignore_errors=True)
+            self.remove_home()
+
+    def remove_home(self):
+        self.full_log.close()
+        shutil.rmtree(self.home, ignore_errors=True)
+
+    def clear_log(self):
+        """Empties the log file. Its text is still checked, and saved if the test fails."""
+        self.cleared_log += read_file(self.log)
+        self.log.write_text("")
 
     def check_log(self):
         """Fails if the log contains a panic or a secret."""
-        log = self.log.read_text(errors="replace")
-        if "panicked at" in log:
-            raise AssertionError(f"the server panicked: {log[log.index('panicked at') :][:500]}")
+        log = self.full_log.read()
+        if panic := PANIC.search(log):
+            raise AssertionError(f"the server {panic[0]}")
         configured = [value for name, value in self.variables.items() if SECRET_NAME.search(name) and len(value) >= 8]
         leaked = [secret for secret in (PASSWORD, SECRET, *configured) if secret in log]
         if leaked:
@@ -195,6 +218,7 @@ class Server:
             "PATH": os.environ["PATH"],
             "HOME": str(self.home),
             "LANG": "C.UTF-8",
+            **CLOCK_ENV,
             "AWS_ACCESS_KEY_ID": USER,
             "AWS_SECRET_ACCESS_KEY": PASSWORD,
             "AWS_DEFAULT_REGION": REGION,

@@ -16,6 +16,8 @@ USER, PASSWORD, REGION = "client-suite", "client-suite-secret", "us-east-1"
 SECRET, SECRET_NAME = "a-secret-of-a-user", re.compile("(SECRET|SECRET_KEY|SECRET_ID|PASSWORD|PASSWD|TOKEN)$")
 # LOG_LEVEL sets the log level of all servers.
 LOG_ENV = {"SARSEN_LOG": os.environ["LOG_LEVEL"]} if "LOG_LEVEL" in os.environ else {}
+# The settings of libfaketime. All processes of a test need the same clock (`scripts/soak future`).
+CLOCK_ENV = {name: value for name, value in os.environ.items() if name.startswith(("FAKETIME", "LD_PRELOAD"))}
 KIB, MIB = 1 << 10, 1 << 20
 START_SECONDS = 30
 NO_RETRIES = {"retries": {"max_attempts": 0}}

@@ -6,7 +6,6 @@ import http.client
 import os
 import random
 import select
-import shutil
 import signal
 import socket
 import subprocess
@@ -14,7 +13,7 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import BINARY, LOG_ENV, PASSWORD, USER, Server, free_ports, wait_until
+from harness import BINARY, CLOCK_ENV, LOG_ENV, PASSWORD, USER, Server, free_ports, wait_until
 from harness.cluster.clocks import Clock
 from harness.cluster.network import Network
 from harness.headers import response_headers
@@ -86,6 +85,7 @@ class Node(Endpoint):
         super().__init__(host, port, drives)
         self.number, self.command_prefix, self.arguments = number, command_prefix, []
         self.binary = BINARY
+        self.full_log.name = f"node{number}-{host}-{port}"
         self.root = {"SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD}
         # Set by tests that inject disk hangs or clock offsets.
         self.disks, self.clock = [], None
@@ -109,6 +109,7 @@ class Node(Endpoint):
             **inherited,
             "HOME": str(self.home),
             "SARSEN_DEV": "on",
+            **CLOCK_ENV,
             **LOG_ENV,
             **self.root,
             **self.variables,
@@ -219,7 +220,7 @@ class Lab:
                 cleanup.push(self.nodes[-1].__exit__)
                 self.nodes[-1].clock = Clock(self.nodes[-1]) if clocks else None
             self.front = ClusterEndpoint(self)
-            cleanup.callback(shutil.rmtree, self.front.home, ignore_errors=True)
+            cleanup.callback(self.front.remove_home)
             for drive in self.front.drives if disks else []:
                 cleanup.callback(subprocess.run, ["umount", "-l", drive], stderr=subprocess.DEVNULL)
                 new_disk(drive)

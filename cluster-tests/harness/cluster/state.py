@@ -4,7 +4,7 @@ import os
 import re
 import subprocess
 
-from harness import BINARY, assert_equal
+from harness import BINARY, CLOCK_ENV, assert_equal
 
 
 def run_state_command(node, command, *arguments, **variables):
@@ -13,6 +13,7 @@ def run_state_command(node, command, *arguments, **variables):
         "PATH": os.environ["PATH"],
         "HOME": str(node.home),
         "SARSEN_DEV": "on",
+        **CLOCK_ENV,
         **node.root,
         **node.variables,
         **variables,

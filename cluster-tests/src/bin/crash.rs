@@ -284,7 +284,9 @@ fn run_test(
     };
     let mut builder = Builder::new_multi_thread();
     let runtime = builder.worker_threads(2).enable_all().build()?;
-    runtime.block_on(test.run_cycles(cycles))
+    let counts = runtime.block_on(test.run_cycles(cycles));
+    test.server.check_log()?;
+    counts
 }
 
 impl CrashTest {

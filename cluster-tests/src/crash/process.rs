@@ -291,6 +291,22 @@ impl ServerProcess {
         }
     }
 
+    /// Checks the output of this process and of all earlier ones.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the log contains a panic or cannot be read.
+    pub fn check_log(&self) -> Result<()> {
+        let path = self.log_path();
+        let log = std::fs::read(&path)?;
+        ensure!(
+            !String::from_utf8_lossy(&log).contains("panicked at"),
+            "the server panicked; see {}",
+            path.display()
+        );
+        Ok(())
+    }
+
     /// Crashes the server and, after a power cut, remounts its drives.
     ///
     /// # Errors

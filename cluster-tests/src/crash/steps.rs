@@ -163,7 +163,8 @@ impl Worker {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let result = runtime.block_on(async {
             self.set_up().await?;
-            self.run_cases(queue).await
+            self.run_cases(queue).await?;
+            self.server.check_log()
         });
         if result.is_err() {
             // Stop the other workers.

@@ -72,6 +72,7 @@ pub async fn run(mut server: ServerProcess, dir: &Path, bodies: &Bodies) -> Resu
         put(&format!("/{BUCKET}/{size}"), size).await?;
     }
     server.kill()?;
+    server.check_log()?;
     let trace = fs::read_to_string(&trace).context("failed to read the strace output")?;
     let actual = summarize_puts(&trace).map_err(anyhow::Error::msg)?;
     ensure!(

@@ -127,7 +127,7 @@ def test_node_replacement_is_logged_without_errors_or_early_success():
         assert "Writes: 1 drive or 1 node may fail" in mc("admin", "info", "mycluster1")
         last.kill()
         for node in lab.nodes:
-            node.log.write_text("")
+            node.clear_log()
         wait_for_log(first, f'node is offline peer="{last.address}"')
         wait_until(
             "no failure is tolerated",

@@ -145,7 +145,7 @@ def test_clock_skew_is_logged_on_both_sides(plan):
             for bucket, want in stored:
                 verify(other, bucket, want, f"a node has clock skew {moment}")
             outlier.kill()
-            outlier.log.write_text("")
+            outlier.clear_log()
             outlier.start()
         outlier.clock.set(0)
         in_sync = f'clock is back in sync peer="{outlier.address}"'

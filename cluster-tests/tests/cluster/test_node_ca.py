@@ -116,7 +116,7 @@ def test_empty_majority_with_a_revoked_password_creates_no_deployment_beside_an_
         for node in empty:
             node.kill()
             node.wipe()
-            node.log.write_text("")
+            node.clear_log()
         for node in empty:
             node.spawn()
         for node in empty:

@@ -16,9 +16,10 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 from harness import BINARY, ROOT, free_port
+from harness.logs import ServerLog
 from harness.releases import next_binary, version_of
 
-pytestmark = [pytest.mark.root, pytest.mark.xdist_group("containers"), pytest.mark.usefixtures("images")]
+pytestmark = [pytest.mark.root, pytest.mark.usefixtures("images")]
 
 PROJECT = "sarsen-lab-check"
 USER, PASSWORD = "somebody", "a-password-for-a-test"
@@ -69,10 +70,14 @@ def succeeds(*command):
     return subprocess.run(command, env=ENVIRONMENT, capture_output=True).returncode == 0
 
 
+def read_log(container):
+    command = ["docker", "logs", container]
+    return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, errors="replace").stdout
+
+
 def print_log(container):
     """Prints the end of a container's log, which pytest includes in the failure report."""
-    print(f"--- log of {container}", flush=True)
-    subprocess.run(["docker", "logs", "--tail", "40", container], stderr=subprocess.STDOUT)
+    print(f"--- log of {container}", *read_log(container).splitlines()[-40:], sep="\n", flush=True)
 
 
 class Container:
@@ -83,6 +88,7 @@ class Container:
         self.id = run(
             "docker", "run", "--detach", "--health-interval", "500ms", *root, *options, image, *command
         ).strip()
+        self.log = ServerLog(f"container-{self.id[:12]}", lambda: read_log(self.id))
 
     def __enter__(self):
         try:
@@ -98,6 +104,7 @@ class Container:
     def __exit__(self, error_type, *_):
         if error_type:
             print_log(self.id)
+        self.log.close()
         run("docker", "rm", "--force", "--volumes", self.id)
 
     def state(self):
@@ -148,7 +155,9 @@ def images():
 @pytest.fixture(scope="module")
 def started_lab(images):
     """Starts four nodes and a load balancer. The teardown of `images` removes them."""
-    lab("up")
+    with ServerLog("compose-lab", lambda: lab("logs") if succeeds("docker", "info") else ""):
+        lab("up")
+        yield
 
 
 @pytest.fixture

@@ -129,6 +129,7 @@ define_host_commands() {
             'stop sarsen') stop_nodes TERM "$CURRENT_HOST" ;;
             'start --no-block sarsen')
                 if ! is_running "$CURRENT_HOST"; then
+                    cat ~/"$CURRENT_HOST.log" >> ~/"$CURRENT_HOST-earlier.log" 2> /dev/null || true
                     : > ~/"$CURRENT_HOST.log"
                     exec_as_service sarsen server >> ~/"$CURRENT_HOST.log" 2>&1 &
                     SERVICE_PIDS[$CURRENT_HOST]=$!

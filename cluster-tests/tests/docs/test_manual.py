@@ -24,7 +24,8 @@ import textwrap
 
 import pytest
 
-from harness import BINARY, ROOT, TOOLS
+from harness import BINARY, CLOCK_ENV, ROOT, TOOLS
+from harness.logs import read_file, register_text
 from harness.releases import next_binary
 
 README = ROOT / "README.md"
@@ -107,6 +108,7 @@ def run_script(script, home, cwd):
         "LANG": "C.UTF-8",
         "AWS_EC2_METADATA_DISABLED": "true",
         "MINIO_CI_CD": "on",  # The temporary directory may be a tmpfs.
+        **CLOCK_ENV,
     }
     script = f"trap 'echo \"exit $?: $BASH_COMMAND\" >&2' ERR\n{script}"
     with reserved_ports() as first, open(home / ".output", "ab") as sink:
@@ -128,6 +130,9 @@ def run_script(script, home, cwd):
                 os.killpg(shell.pid, signal.SIGKILL)
     output = (home / ".output").read_text(errors="replace")
     print(output)
+    register_text("commands", output)
+    for log in sorted([*home.glob("*.log"), *home.glob("*/server.log")]):
+        register_text(log.stem, read_file(log))
     if shell.wait() != 0:
         for log in sorted(home.glob("*.log")):
             print(f"--- end of {log.name}\n{log.read_text(errors='replace')[-2000:]}")
@@ -168,6 +173,7 @@ def test_readme_commands_succeed(home):
     assert "minio_" in output
 
 
+@pytest.mark.text
 def test_readme_has_at_most_150_lines():
     assert len(README.read_text().splitlines()) <= 150
 
@@ -193,6 +199,7 @@ def anchors(page):
     return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
 
 
+@pytest.mark.text
 @for_pages(PAGES)
 def test_relative_links_resolve(page):
     broken = []
@@ -221,6 +228,7 @@ def known_names():
     return names, tuple(f"SARSEN_{prefix}" for prefix in prefixes)
 
 
+@pytest.mark.text
 @for_pages(PAGES)
 def test_variables_and_metrics_exist(page):
     text = page.read_text()

@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import re
-import shutil
 import subprocess
 
 import pytest
@@ -362,7 +361,7 @@ def on_disks(server, pools):
     finally:
         for pool in pools:
             subprocess.run(["umount", "-l", pool], stderr=subprocess.DEVNULL)
-        shutil.rmtree(server.home, ignore_errors=True)
+        server.remove_home()
 
 
 def fill_nearly(disk):

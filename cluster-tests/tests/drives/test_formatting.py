@@ -16,7 +16,7 @@ def test_first_start_rejects_a_foreign_directory_and_writes_nothing():
         for drive in (drives[0], drives[-1]):
             photo = drive / "photo"
             photo.write_bytes(b"of a person")
-            server.log.write_text("")
+            server.clear_log()
             before = [path.stat().st_mtime_ns for path in drives]
             assert_start_fails(server, "photo")
             line = f'sarsen: {drive}: not empty and not a Sarsen drive: contains "photo"'

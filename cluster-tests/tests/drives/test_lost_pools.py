@@ -29,7 +29,7 @@ def test_weaker_pool_needs_a_flag_and_receives_objects_only_on_request():
             server.start()
         # A lower parity setting does not change the parity of the existing objects.
         server.variables = {**PUBLIC_METRICS, "MINIO_STORAGE_CLASS_STANDARD": "EC:0"}
-        server.log.write_text("")
+        server.clear_log()
         with pytest.raises(AssertionError, match="refusing a weaker pool.*tolerates 0 drive.*tolerates 2 drive"):
             server.start()
         server.variables = PUBLIC_METRICS

@@ -239,7 +239,7 @@ def test_tampered_index_run_never_exposes_the_previous_version():
         ]:
             overwrite(run, changed)
             overwrite(run.with_suffix(".copy"), changed)
-            server.log.write_text("")
+            server.clear_log()
             if any([is_served_by_a_start(), is_served_by_a_start()]):
                 assert label.startswith("bit "), label
                 harmless_bits.append(int(label.removeprefix("bit ")))

@@ -14,6 +14,7 @@ import pytest
 import yaml
 
 from harness import BINARY, PASSWORD, ROOT, USER, wait_until
+from harness.logs import ServerLog, read_file
 from harness.sandbox import ENVIRONMENT, Sandbox
 
 pytestmark = pytest.mark.slow
@@ -202,7 +203,10 @@ def start_pod(stack, manifests, sandbox):
             environment[variable["name"]] = base64.b64decode(manifests["Secret"]["data"][key]).decode()
     unprivileged = f"setpriv --reuid {user} --regid {group} --clear-groups --no-new-privs --bounding-set -all".split()
     command = sandbox.command(*unprivileged, "/mnt/docker-entrypoint.sh", *container["args"])
-    process = subprocess.Popen(command, env=environment)
+    log = sandbox.mnt / "server.log"
+    stack.enter_context(ServerLog("pod", lambda: read_file(log)))
+    with open(log, "ab") as output:
+        process = subprocess.Popen(command, env=environment, stdout=output, stderr=output)
     stack.callback(process.wait)
     stack.callback(process.kill)
 

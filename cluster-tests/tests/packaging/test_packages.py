@@ -13,6 +13,7 @@ import textwrap
 import pytest
 
 from harness import BINARY, PASSWORD, ROOT, USER, wait_until
+from harness.logs import ServerLog, read_file
 from harness.releases import Releases
 from harness.sandbox import Sandbox
 
@@ -67,7 +68,8 @@ def host(dist):
         sandbox.write("/run/systemd/system/sarsen.service.d/log.conf", log)
         # Container images exclude man pages, and updating their index is slow.
         sandbox.shell("rm -f /etc/dpkg/dpkg.cfg.d/* /var/lib/man-db/auto-update")
-        yield sandbox
+        with ServerLog("service", lambda: read_file(sandbox.mnt / "server.log")):
+            yield sandbox
         print(sandbox.execute("tail -n 30 /mnt/server.log").stdout)
 
 

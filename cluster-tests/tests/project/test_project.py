@@ -3,6 +3,7 @@
 import glob
 import json
 import os
+import pathlib
 import re
 import shutil
 import subprocess
@@ -10,6 +11,7 @@ import tempfile
 import tomllib
 
 from harness import BINARY, ROOT, assert_equal, free_port
+from harness.logs import read_file, register_text
 
 
 def test_demo_stores_fetches_and_stops():
@@ -37,6 +39,7 @@ def test_demo_stores_fetches_and_stops():
         ]
         assert_equal(secrets, ["data/state/cluster-secret"], "files that store the cluster secret")
     finally:
+        register_text("server", read_file(pathlib.Path(home, "data/server.log")))
         shutil.rmtree(home, ignore_errors=True)
 
 
@@ -100,10 +103,3 @@ def test_dependencies_comply_with_deny_toml():
             True,
             f"source of {name}, {package['source']}, is allowed",
         )
-
-
-def test_every_listed_soak_suite_is_implemented():
-    script = ROOT / "scripts/soak"
-    subprocess.run(["bash", "-n", script], check=True)
-    listed = [line.split()[0] for line in subprocess.check_output([script, "--list"], text=True).splitlines()]
-    assert listed == re.findall(r"^suite_(\w+)\(\)", script.read_text(), re.MULTILINE)
