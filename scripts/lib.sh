@@ -5,6 +5,8 @@ script=$(realpath "$0")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CARGO_NET_RETRY=${CARGO_NET_RETRY:-10} PIP_DISABLE_PIP_VERSION_CHECK=1
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+# End-to-end tests spend part of their time waiting.
+workers=$(($(nproc) < 7 ? $(nproc) + 1 : 8))
 
 log() { echo "==> $*"; }
 fail() { echo "error: $*" >&2; exit 1; }
@@ -116,7 +118,22 @@ require_conda() { # PROGRAM PACKAGE
         fail "could not install $1 with micromamba; put it in PATH and retry"
 }
 
-# Installs what the tests in cluster-tests/tests/packaging need. CI does not run them.
+# Installs a Cargo subcommand into .tools, unless it is in PATH.
+require_cargo_tool() { # NAME VERSION
+    local prefix=$PWD/.tools/$1
+    # conda-forge has a prebuilt binary; compiling it takes several minutes.
+    (require_conda "$1" "$1=$2") || cargo install --locked --debug --root "$prefix" "$1@$2"
+    PATH=$PATH:$prefix/bin
+}
+
+# Installs the other S3 servers and clients that some slow tests run.
+require_peers() {
+    require_conda mc minio-client
+    require_conda minio minio-server
+    require_conda weed seaweedfs
+}
+
+# Installs what the tests in cluster-tests/tests/packaging need.
 require_packaging_test_tools() {
     require_release_tools
     require 'command -v systemd-analyze && command -v man && command -v zsh && command -v fish' \
@@ -136,6 +153,11 @@ run_cargo_test() {
         END { if (!found) { print "error: no test passed"; exit 1 } }'
 }
 
+# Runs the unit tests of the notification targets that development builds omit.
+test_broker_clients() {
+    run_cargo_test -p dev-features -p notify-targets --features notify-targets/brokers --lib --quiet
+}
+
 # Runs pytest. Paths may be relative to the repository root or to cluster-tests.
 pytest() (
     cd cluster-tests
@@ -149,3 +171,13 @@ start_job() { # COMMAND...
     "$@" < /dev/null &
     set +m
 }
+
+# Runs a command or function, and terminates its process group if it takes too long.
+with_timeout() ( # MINUTES COMMAND...
+    start_job "${@:2}"
+    job=$!
+    # Not `wait -n` with a timer, which misses a job that has already exited.
+    start_job timeout "$1m" tail --pid "$job" --sleep-interval 0.2 --follow /dev/null
+    wait $! || fail "timed out after $1 minutes: ${*:2}"
+    wait "$job"
+)

@@ -1,0 +1,1 @@
+"""The suites, results and scheduler of `scripts/soak`."""

@@ -1,0 +1,105 @@
+# Functions for the commands in suites.toml. scripts/soak sets these variables:
+#
+#     part, parts   the number of this part, from 1, and the number of parts in its suite
+#     divisor       20 with --quick, otherwise 1
+#     state         a directory that is removed when scripts/soak exits
+. scripts/lib.sh
+
+# Builds the programs that the tests run, and copies them so that later builds cannot replace them.
+install_server() { # PROFILE
+    local binary=${SARSEN_BINARY:-}
+    require_build_tools
+    if [ -z "$binary" ]; then
+        scripts/console
+        if [ "$1" = release ]; then
+            cargo build --release -p server -p cluster-tests --features server/brokers
+            binary=$target/release/sarsen
+        else
+            build_dev -p cluster-tests
+            binary=$target/debug/sarsen
+        fi
+    fi
+    install -D "$binary" "$state/$1/sarsen"
+    install "$(dirname "$binary")"/{crash,load} "$state/$1"
+}
+
+use_server() { # PROFILE
+    require_full_test_tools
+    require_peers
+    export SARSEN_BINARY=$state/$1/sarsen
+}
+
+require_next_release() {
+    if [ -n "${NEXT_BINARY:-}" ]; then return; fi
+    [ -e "$state/next/sarsen" ] || install -D "$(scripts/next-release)" "$state/next/sarsen"
+    export NEXT_BINARY=$state/next/sarsen
+}
+
+# Prints COUNT, or a twentieth of it with --quick.
+scale() { echo $((($1 + divisor - 1) / divisor)); } # COUNT
+shard() { pytest -n "$workers" --shard "$part/$((parts * divisor))" "$@"; }
+repeat() { pytest -s tests/cluster -k "$1" --rounds "$(scale "$2")" "${@:3}"; } # NAME ROUNDS
+release_test() { run_cargo_test --release -p dev-features -p "$@"; }
+sim_test() { run_cargo_test --profile sim -p dev-features -p maintenance --test sim -- --nocapture "$@"; }
+simulate() { # SEEDS TEST
+    SARSEN_SIM_FROM=$(($(date +%s) << 24)) SARSEN_SIM_RUNS=$(scale "$1") sim_test "$2"
+}
+
+shard_common_tests() { # MARKERS
+    shard -m "$1" --ignore=tests/{console,containers,migration,packaging,update}
+}
+
+crash_at_steps() { scripts/power syncs "steps:$((divisor == 1 ? 1 : 97))"; }
+test_cluster() { shard -n 2 -m 'not timing' tests/cluster; }
+
+test_clients() {
+    [ "$part" -gt 2 ] || export LOG_LEVEL=trace
+    part=$((2 - part % 2)) parts=2 shard -n 2 -m 'not timing' -k 'not through_all_nodes' \
+        --ignore=tests/{cluster,containers,docs,packaging,update}
+}
+
+check_nonces() {
+    local build=$target/soak/recorder
+    local record=$build/nonces.txt
+    use_server release
+    scripts/console
+    NONCE_RECORD=$record cargo build --release -p server -p cluster-tests \
+        --features crypto/recorder --target-dir "$build"
+    export SARSEN_BINARY=$build/release/sarsen
+    : > "$record"
+    case $part in
+        1 | 2) test_clients ;;
+        3 | 4 | 5) part=$((part - 2)) parts=3 test_cluster ;;
+        6) part=1 parts=1 shard -n 0 -m timing --ignore=tests/update ;;
+        7) crash_at_steps; scripts/power "kills:$(scale 100)" "cuts:$(scale 30)" ;;
+    esac
+    [ -s "$record" ] || fail "no nonce was recorded: the tests ran a different binary"
+    mv "$record" "$build/nonces-$part.txt"
+    LC_ALL=C sort "$build"/nonces-*.txt | uniq -d > "$build/repeated-nonces"
+    [ ! -s "$build/repeated-nonces" ] || fail "nonces were reused: see $build/repeated-nonces"
+}
+
+# Statically linked programs (MinIO, mc, Pebble) ignore libfaketime, so their tests are not included.
+test_five_years_ahead() {
+    require 'command -v faketime' faketime
+    local crates=(admin-api admin-types auth cli http-client iam kms lifecycle migrate rpc s3-api
+        s3-client s3-types server-cluster server-config server-http)
+    local clock=(LD_PRELOAD="$(echo /usr/lib/*/faketime/libfaketime.so.1)" FAKETIME=+5y
+        FAKETIME_DONT_FAKE_MONOTONIC=1)
+    (($(env "${clock[@]}" date +%s) - EPOCHSECONDS > 4 * 365 * 86400)) || fail "libfaketime has no effect"
+    # Cargo keeps the real clock, which it compares with modification times.
+    run_cargo_test --quiet --lib -p dev-features "${crates[@]/#/-p}" \
+        --config "target.'cfg(unix)'.runner = 'env ${clock[*]}'"
+    export "${clock[@]}"
+    shard -m 'not slow' \
+        tests/admin/test_deployment.py \
+        tests/cli/test_lock_commands.py \
+        tests/clients/test_mc_replay.py \
+        tests/cluster/test_{node_ca,object_lock_durability,tls}.py \
+        tests/drives/test_stored_formats.py \
+        tests/iam/test_{bucket_policies,sts,users_and_policies}.py \
+        tests/s3/test_{authentication,copy_object,foreign_versions,lifecycle,notifications}.py \
+        tests/s3/test_{object_lock,objects,post_object,request_fields,upload_part_copy}.py \
+        tests/security/test_stolen_drives.py \
+        tests/tls/test_{certificate_reload,certificates}.py
+}
