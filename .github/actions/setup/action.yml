@@ -1,0 +1,26 @@
+name: Set up
+description: Installs Rust, Python 3.11, Node.js and micromamba. The scripts install everything else.
+runs:
+  using: composite
+  steps:
+    - name: Install the Rust version that Cargo.toml names
+      shell: bash
+      run: |
+        version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+        rustup toolchain install "$version" --profile minimal --component clippy,rustfmt
+        rustup default "$version"
+    - name: Free disk space for the builds
+      shell: bash
+      run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
+    - name: Allow the LDAP server of the tests to use temporary directories
+      shell: bash
+      run: sudo ln -s /etc/apparmor.d/usr.sbin.slapd /etc/apparmor.d/disable/
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.11"
+    - uses: actions/setup-node@v6
+      with:
+        node-version: 20
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none

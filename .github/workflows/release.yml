@@ -1,0 +1,81 @@
+# Checked with actionlint, but not yet run on GitHub.
+#
+# The environment `release` needs the secret MINISIGN_SECRET_KEY, from `minisign -G -W`, and the
+# repository needs the variable SARSEN_RELEASE_PUBKEY.
+name: Release
+on:
+  push:
+    tags: ["v*"]
+permissions:
+  contents: read
+jobs:
+  package:
+    strategy:
+      matrix:
+        include:
+          - { arch: amd64, runner: ubuntu-24.04 }
+          - { arch: arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
+    # The binary must run with the C library of Debian 12.
+    container: rust:1.95-bookworm
+    environment: release
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Build the packages
+        env:
+          SARSEN_RELEASE_PUBKEY: ${{ vars.SARSEN_RELEASE_PUBKEY }}
+        run: |
+          : "${SARSEN_RELEASE_PUBKEY:?set this repository variable}"
+          grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml ||
+            { echo "the tag differs from the version in Cargo.toml"; exit 1; }
+          git config --global --add safe.directory "$PWD"
+          scripts/release
+      - name: Sign the update bundle
+        env:
+          KEY: ${{ secrets.MINISIGN_SECRET_KEY }}
+        run: |
+          trap 'rm -f ~/release.key' EXIT
+          (umask 077 && printenv KEY > ~/release.key)
+          SARSEN_BINARY=target/release/sarsen scripts/release --bundle-only --key ~/release.key
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.arch }}
+          path: target/dist/sarsen*
+
+  publish:
+    needs: package
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    permissions:
+      contents: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+      - uses: actions/download-artifact@v5
+        with:
+          path: target/dist
+          merge-multiple: true
+      - run: scripts/sbom "target/dist/sarsen-${GITHUB_REF_NAME#v}.cdx.json"
+      - uses: docker/setup-qemu-action@v3
+      - name: Push images with the released binaries
+        run: |
+          image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          for arch in amd64 arm64; do
+            tar -xf target/dist/*-"$arch".bundle -C target sarsen
+            tar -c Dockerfile docker -C target sarsen | docker buildx build --push \
+              --platform "linux/$arch" --build-arg BUILDER=debian:12-slim --tag "$image-$arch" -
+          done
+          docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
+      - name: Create a draft release
+        run: |
+          (cd target/dist && sha256sum sarsen* > SHA256SUMS)
+          gh release create "$GITHUB_REF_NAME" --draft --verify-tag --notes-file CHANGELOG.md target/dist/*
