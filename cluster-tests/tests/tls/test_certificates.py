@@ -14,7 +14,7 @@ import urllib3
 from minio import Minio
 from minio.credentials import CertificateIdentityProvider
 
-from harness import BINARY, KIB, PASSWORD, USER, assert_equal, body, sha256, wait_until
+from harness import BINARY, CLOCK_ENV, KIB, PASSWORD, USER, assert_equal, body, sha256, wait_until
 from harness.certificates import openssl
 from harness.cli import Client
 from harness.tls import EXPIRY, TlsServer, expiry, verified_certificate
@@ -25,7 +25,7 @@ def certs(home, command, code=0, **variables):
     result = subprocess.run(
         [BINARY, "certs", *command.split()],
         cwd=home,
-        env=variables,
+        env=CLOCK_ENV | variables,
         text=True,
         timeout=120,
         stdout=subprocess.PIPE,
