@@ -535,6 +535,12 @@ impl Mirror {
         let mut writes = Vec::with_capacity(changes.len());
         for change in changes {
             let key = record_key(&change.name);
+            debug_assert!(
+                self.newest
+                    .get(&key)
+                    .is_none_or(|(stored, _)| *stored < self.sequence),
+                "write does not supersede the stored Raft record"
+            );
             let encrypt = |content: &Vec<u8>| self.cipher.encrypt(&key, self.sequence, content);
             let value = change.content.as_ref().map(encrypt).transpose()?;
             let value = value.map(Bytes::from);

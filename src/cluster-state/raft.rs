@@ -14,6 +14,7 @@ mod compaction;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io::Cursor;
+use std::iter::zip;
 use std::ops::{RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -214,6 +215,14 @@ impl LogStore {
         self.log.read().vote.filter(|vote| *vote != Vote::default())
     }
 
+    /// Stores a vote even if it is lower than the stored one, which an interrupted recovery may
+    /// have left.
+    pub(crate) async fn replace_vote(&mut self, vote: &Vote<u64>) -> Result<(), RaftStorageError> {
+        self.write(vec![put_record(VOTE_KEY, vote)?]).await?;
+        self.log.write().vote = Some(*vote);
+        Ok(())
+    }
+
     /// Stores an empty vote if there is none. Otherwise a drive that was offline when the records
     /// were discarded could bring back an old vote.
     pub(crate) async fn save_empty_vote(&mut self) -> Result<(), Error> {
@@ -308,9 +317,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), RaftStorageError> {
-        self.write(vec![put_record(VOTE_KEY, vote)?]).await?;
-        self.log.write().vote = Some(*vote);
-        Ok(())
+        debug_assert!(Some(*vote) >= self.log.read().vote, "stored vote decreases");
+        self.replace_vote(vote).await
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, RaftStorageError> {
@@ -321,6 +329,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         &mut self,
         committed: Option<LogId<u64>>,
     ) -> Result<(), RaftStorageError> {
+        debug_assert!(
+            committed >= self.log.read().committed,
+            "committed log ID decreases"
+        );
         // Persisted with the next append. Losing it only costs a replay.
         self.log.write().committed = committed;
         Ok(())
@@ -388,6 +400,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         }
         self.remove(0..=through.index, put_record(PURGED_KEY, &through)?)
             .await?;
+        debug_assert!(
+            self.snapshot_end
+                .borrow()
+                .is_none_or(|end| end > through.index),
+            "log is purged beyond the durable snapshot"
+        );
         let mut log = self.log.write();
         log.purged = Some(through);
         log.entries.retain(|index, _| *index > through.index);
@@ -545,6 +563,28 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     }
 }
 
+/// Applies an entry of the local log, with debug assertions on the state transition.
+fn apply_checked(image: &mut StateImage, entry: &Entry<TypeConfig>) -> ApplyResult {
+    let index = entry.log_id.index;
+    let level = image.state.format_level;
+    debug_assert!(
+        index >= image.last.next_index(),
+        "entry {index} does not advance the applied index"
+    );
+    let leases = cfg!(debug_assertions).then(|| image.state.leases.clone());
+    let result = image.apply(entry);
+    debug_assert!(
+        zip(leases.iter().flatten(), &image.state.leases)
+            .all(|(old, new)| new == old || new.epoch() > old.epoch()),
+        "entry {index} changes a lease without raising its epoch"
+    );
+    debug_assert!(
+        image.state.format_level >= level,
+        "entry {index} lowers the format level"
+    );
+    result
+}
+
 impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = Self;
 
@@ -563,11 +603,16 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut image = self.image.write();
         let mut results = Vec::new();
         for entry in entries {
-            results.push(image.apply(&entry));
+            results.push(apply_checked(&mut image, &entry));
             let len = entry_len(&entry);
             self.schedule.send_modify(|it| it.record_entry(len));
         }
+        let published = self.view.position();
         self.view.update_from_local(&image);
+        debug_assert!(
+            self.view.position() >= published,
+            "view reverts to an older state"
+        );
         Ok(results)
     }
 

@@ -307,7 +307,7 @@ impl LocalRaftState {
         self.machine.advance_to_generation(generation).await;
         // Storing the vote alone is harmless. The snapshot is what supersedes the old log.
         let vote = Vote::new(first, local_node);
-        self.log.save_vote(&vote).await.map_err(raft_error)?;
+        self.log.replace_vote(&vote).await.map_err(raft_error)?;
         let result = self.machine.reset_to(state, last, members).await;
         result.map_err(raft_error)?;
         self.log.purge(last).await.map_err(raft_error)?;

@@ -107,6 +107,11 @@ impl View {
         Arc::clone(&self.state.read())
     }
 
+    /// Returns the generation of the published state, and the index of its last entry.
+    pub(crate) fn position(&self) -> (u16, u64) {
+        (self.state().generation, *self.applied.borrow())
+    }
+
     /// Subscribes to the index of the last entry that the view includes.
     pub(crate) fn watch_applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()

@@ -87,6 +87,10 @@ impl ErasureSet {
         mut payload: CommitPayload,
         source: EntrySource<'_>,
     ) -> Result<RecordHeader, Error> {
+        debug_assert!(
+            guard.protects(&payload.record_key) || is_rule_disabled(ProtocolRule::HealTakesKeyLock),
+            "commit does not hold the lock of its key"
+        );
         self.check_format_level(&payload.record)?;
         let mut header = payload.record.header;
         let write_set = self.wait_until_committable(&header, payload.ready).await?;
@@ -369,6 +373,10 @@ impl PendingCommit {
     /// Resends the record to all drives under `lease`. Earlier acknowledgements are discarded,
     /// because a drive may have been replaced since (counterexample 7).
     fn restart(&mut self, lease: Lease) {
+        debug_assert!(
+            lease.epoch == self.lease.epoch && lease.fence.epoch >= self.lease.fence.epoch,
+            "commit restarts under another lease or a lower fence"
+        );
         self.lease = lease;
         self.fenced = false;
         self.tally = CommitTally::new(&self.payload.record.header, self.set.len());
@@ -406,6 +414,10 @@ impl PendingCommit {
     }
 
     fn on_committed(&mut self) {
+        debug_assert!(
+            is_write_quorum(&self.payload.record.header, self.tally.acknowledged()),
+            "commit is acknowledged without its write quorum"
+        );
         if !self.decided {
             self.decided = true;
             let slot = self.lease.fence.slot;
@@ -640,6 +652,11 @@ impl PendingCommit {
     fn close(&self) {
         let (slot, seq) = (self.lease.fence.slot, self.payload.record.header.seq);
         if self.failed.is_empty() {
+            // The mark has no effect once the lease has ended.
+            debug_assert!(
+                self.tally.is_complete() || self.set.leaseholder.last_seq(self.lease).is_err(),
+                "record is marked fully replicated without an acknowledgement from every drive"
+            );
             self.set.leaseholder.mark_fully_replicated(slot, seq);
         } else {
             self.track_replication();

@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use drive::{KeySpace, RecordKey, Scan, VersionSelector};
-use quorum::ListDecision;
+use quorum::{ListDecision, ProtocolRule, is_rule_disabled};
 use types::{
     BucketId, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, Timestamp, VersionId,
     sort_versions,
@@ -138,7 +138,9 @@ impl KeyMigration {
         // lease.
         let mut copied = target.all_versions();
         copied.retain(|header| {
-            !in_target.is_empty() && header.created_seq.epoch != source.recovered.lease.epoch
+            !in_target.is_empty()
+                && header.created_seq.epoch != source.recovered.lease.epoch
+                && !is_rule_disabled(ProtocolRule::PurgeHiddenCopies)
         });
         let source_wins = match (in_source.is_empty(), in_target.is_empty()) {
             (true, false) => {
@@ -165,7 +167,9 @@ impl KeyMigration {
         }
         if source_wins {
             // All versions were copied, so an earlier leaseholder may have started to delete them.
-            if in_target.len() == in_source.len() {
+            if in_target.len() == in_source.len()
+                && !is_rule_disabled(ProtocolRule::RecommitBeforeCopyRollback)
+            {
                 source.recommit_versions(&in_source).await?;
             }
             // Only an upload keeps the key in the source. An interrupted write must not appear in
@@ -188,6 +192,10 @@ impl KeyMigration {
 
 impl<'a> MigrationSide<'a> {
     async fn lock_and_read(set: &'a Arc<ErasureSet>, loc: &'a KeyLocation) -> Result<Self, Error> {
+        debug_assert!(
+            set.leaseholder.is_pinned(loc.slot),
+            "migrating key is accessed without a pinned lease"
+        );
         let guard = set.leaseholder.lock(&loc.record_key).await?;
         let (record_key, slot, all) = (&loc.record_key, loc.slot, VersionSelector::All);
         let from_all =
@@ -240,6 +248,9 @@ impl<'a> MigrationSide<'a> {
     /// If an interrupted record here had the same number, the barrier would wrongly prove it
     /// committed.
     pub(crate) fn advance_past(&self, other: &MigrationSide<'_>) -> Result<(), Error> {
+        if is_rule_disabled(ProtocolRule::SequencePastOtherSet) {
+            return Ok(());
+        }
         let last = other.set.leaseholder.last_seq(other.recovered.lease)?;
         self.set
             .leaseholder
@@ -274,8 +285,10 @@ impl<'a> MigrationSide<'a> {
         // Delete both kinds in one sorted pass, so that an interruption never leaves a hidden
         // version without the newer ones.
         let mut versions = [hidden, &self.live_versions()].concat();
-        versions.sort_by_key(|header| Reverse(header.created_seq));
-        sort_versions(&mut versions, |header| header);
+        if !is_rule_disabled(ProtocolRule::PurgeOldestFirst) {
+            versions.sort_by_key(|header| Reverse(header.created_seq));
+            sort_versions(&mut versions, |header| header);
+        }
         self.delete_versions(&versions).await?;
         match created_seq {
             Some(created_seq) => self.write_barrier(created_seq).await,

@@ -217,6 +217,10 @@ impl StateMachine {
         self.lacks_drives.store(false, Ordering::Relaxed);
         let replaced = {
             let mut current = self.image.write();
+            debug_assert!(
+                image.last >= current.last,
+                "installed snapshot is older than the applied state"
+            );
             let replaced = std::mem::replace(&mut *current, image);
             self.view.update_from_local(&current);
             self.schedule.send_modify(|it| it.record_snapshot(*it));

@@ -324,7 +324,7 @@ async fn wiped_node_catches_up_before_voting() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn wiped_node_does_not_follow_deposed_leader() {
     let cluster = Cluster::bootstrap(3).await;
     let old = cluster.leader().await;

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{RecordKey, RecordsRequest, VersionSelector};
-use quorum::{History, RecoveryDecision, decide_recovery_excluding, decide_recovery_presuming};
+use quorum::{
+    History, ProtocolRule, RecoveryDecision, decide_recovery_excluding, decide_recovery_presuming,
+    is_rule_disabled,
+};
 use tokio::time::timeout;
 use types::{RecordHeader, SequenceNumber, Slot, VersionId};
 
@@ -121,6 +124,10 @@ pub(crate) async fn recover_key_presuming(
     requested: VersionSelector,
     wait_for: WaitFor,
 ) -> Result<RecoveredKey, Error> {
+    debug_assert!(
+        guard.protects(record_key) || is_rule_disabled(ProtocolRule::HealTakesKeyLock),
+        "recovery read does not hold the lock of its key"
+    );
     let min_responses = match wait_for {
         WaitFor::Quorum => set.standard.read_quorum(),
         WaitFor::All | WaitFor::AllWithTimeout => set.len(),

@@ -306,6 +306,7 @@ impl SetScan {
                 .get(cursor.offset..end)
                 .unwrap_or_default();
             if let Some(response) = responses.get_mut(cursor.drive_index) {
+                debug_assert!(response.is_none(), "listing counts a drive twice");
                 *response = Some(
                     records
                         .iter()
@@ -346,7 +347,9 @@ async fn scan_voting_drive(
     let drive = set.drives.get(drive_index).ok_or(drive::Error::Missing)?;
     let role = set.quorum_role(drive_index);
     let page = drive.scan(scan).await?;
-    match set.counts_toward_quorum(drive_index, role) {
+    match set.counts_toward_quorum(drive_index, role)
+        || is_rule_disabled(ProtocolRule::ListOnlyVotingDrives)
+    {
         true => Ok(page),
         false => Err(drive::Error::Offline("drive is rebuilding".into())),
     }

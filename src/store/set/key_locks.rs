@@ -118,6 +118,12 @@ pub(crate) struct KeyGuard {
 }
 
 impl KeyGuard {
+    /// Returns whether this is the lock of `record_key`. Parts share the lock of their upload.
+    pub(crate) fn protects(&self, record_key: &RecordKey) -> bool {
+        let upload = record_key.upload_of_part();
+        *self.inner.record_key == *upload.as_ref().unwrap_or(record_key)
+    }
+
     /// Returns whether a client other than the owner is waiting for the lock.
     pub(crate) fn has_waiting_client(&self) -> bool {
         let inner = &self.inner;

@@ -172,6 +172,12 @@ impl Leaseholder {
         true
     }
 
+    /// Returns whether a [`Self::pin`] of the slot is in effect.
+    pub(crate) fn is_pinned(&self, slot: Slot) -> bool {
+        let state = self.slots.get(slot.index());
+        state.is_some_and(|state| state.lock().pins > 0)
+    }
+
     /// Undoes one [`Self::pin`].
     pub(crate) fn unpin(&self, slot: Slot) {
         if let Some(state) = self.slots.get(slot.index()) {
@@ -248,6 +254,7 @@ impl Leaseholder {
     pub(crate) fn lease(&self, slot: Slot) -> Result<Lease, Error> {
         let state = self.slots.get(slot.index()).ok_or(NOT_LEASEHOLDER)?.lock();
         let epoch = state.held.as_ref().ok_or(NOT_LEASEHOLDER)?.epoch;
+        debug_assert_eq!(epoch, state.latest_grant, "superseded lease is still held");
         // Read the membership index under the lock, so that a later admission cannot raise the
         // fence of a lease that has ended by then.
         let fence = Fence {
@@ -352,7 +359,11 @@ impl Leaseholder {
     /// Records that the writes of a lease up to `sequence` are on all drives, or are obsolete.
     pub(crate) fn mark_fully_replicated_through(&self, lease: Lease, sequence: u64) {
         let advance = |held: &mut LeaseState| {
-            let (_, before) = held.sequencer.watermarks();
+            let (committed, before) = held.sequencer.watermarks();
+            debug_assert!(
+                sequence <= committed,
+                "heal scan marks a pending commit as fully replicated"
+            );
             held.sequencer.mark_complete_through(sequence);
             before < sequence
         };
@@ -407,6 +418,10 @@ impl Leaseholder {
             let lease = state.held.as_mut()?;
             lease.dirty = false;
             let (committed, complete) = lease.sequencer.watermarks();
+            debug_assert!(
+                complete <= committed,
+                "replication watermark exceeds the commit watermark"
+            );
             Some(CommitWatermark {
                 slot,
                 epoch: lease.epoch,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use drive::{Fence, RecordKey};
 use futures_util::future::{BoxFuture, try_join_all};
 use placement::Location;
+use quorum::{ProtocolRule, is_rule_disabled};
 use tokio::time::timeout;
 use types::{BucketId, ObjectKey, Slot};
 
@@ -252,7 +253,9 @@ impl Store {
             // Until the fences are raised, the previous leaseholder of a reversed migration can
             // move the key the other way between the two lookups.
             let current: Vec<Fence> = fences.iter().map(|(_, fence)| *fence).collect();
-            let is_one_way = target.is_none() || current == raised;
+            let is_one_way = target.is_none()
+                || current == raised
+                || is_rule_disabled(ProtocolRule::LookupAfterFencing);
             match self.confirm_fences(&fences).await {
                 Ok(()) if is_one_way && self.pools.is_current(&map) => return Err(absent),
                 Ok(()) => raised = current,

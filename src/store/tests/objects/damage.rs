@@ -5,17 +5,18 @@ use std::time::Duration;
 
 use drive::{Discard, Drive, Fault, Fence, MemoryDrive};
 use store::{
-    DamageKind, DamagedVersion, Error, EtagPattern, HealDepth, NoPeers, Preconditions, PutParams,
-    Resolution, SlotPool, Store, UploadsRequest, Versioning, VersionsRequest,
+    Cause, DamageKind, DamagedVersion, Error, EtagPattern, HealDepth, NoPeers, Preconditions,
+    PutParams, Resolution, SlotPool, Store, UploadsRequest, Versioning, VersionsRequest,
 };
 use types::{ByteRange, Epoch, Geometry, Timestamp, VersionId};
 
 use crate::fixture::{
-    Fixture, bucket, content, delete, delete_version, deployment, find, get, get_version, grant,
-    headers, key, list_keys, list_request, put, put_params, quiesce, read_range, record_id,
+    Fixture, bucket, content, delete, delete_version, deployment, find, flip_bit, get, get_version,
+    grant, headers, key, list_keys, list_request, put, put_params, quiesce, read_range, record_id,
     record_key, slot_of, try_put,
 };
 use crate::lost::{replace, scan_after_restart};
+use crate::upload_crashes::crashing_store;
 use crate::uploads::{abort, complete, create, part, parts};
 
 /// An inline object and one with shard files.
@@ -208,6 +209,30 @@ async fn an_undecidable_version_is_listed_and_returns_with_its_drives() {
         assert_eq!(list_keys(&store).await, ["k"], "without a write quorum");
         reconnect(&fixture.drives);
         assert!(get(&store, "k").await == Ok(content(size, 2)));
+    }
+}
+
+/// The write reached k drives, one of its shards is corrupt, and only a vote of the last drive can
+/// prove that it never committed.
+#[tokio::test(start_paused = true)]
+async fn an_interrupted_write_with_a_corrupt_shard_is_undecidable_not_damaged() {
+    for size in SIZES {
+        let fixture = Fixture::new(2, 2);
+        put(&fixture.store(1), "k", b"old").await;
+        let (writer, _) = crashing_store(&fixture, 2, 2, &[]);
+        let written = try_put(&writer, "k", &put_params(size), &content(size, 1)).await;
+        assert!(written.is_err());
+        let header = headers(&fixture.drives[0], "k").await[0];
+        let id = (header.created_seq, header.seq, header.data_id);
+        assert!(flip_bit(&fixture.drives[0], "k", id, 36));
+        fixture.drives[3].inject_fault(Fault::Rebuilding);
+        let store = fixture.store(3);
+        assert_eq!(
+            get(&store, "k").await.err(),
+            Some(Error::Unavailable(Cause::Undecidable))
+        );
+        fixture.drives[3].clear_fault(Fault::Rebuilding);
+        assert_eq!(get(&store, "k").await.unwrap(), b"old");
     }
 }
 

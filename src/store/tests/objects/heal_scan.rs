@@ -11,7 +11,8 @@ use crate::fixture::{
     put_if_absent, put_params, quiesce, record_id, record_key, try_put,
 };
 
-use crate::uploads::{complete, create, part};
+use crate::upload_crashes::crashing_store;
+use crate::uploads::{abort, complete, create, part};
 
 const SIZES: [usize; 4] = [0, 4 << 10, 200 << 10, (2 << 20) + 5];
 
@@ -267,6 +268,29 @@ async fn unavailable_part_blocks_rebuild() {
     assert!(verified_drives(&store).await.contains(&1));
     assert!(run_scan(&store, HealDepth::Shards).await.is_healed());
     assert_eq!(get(&store, "k").await, Ok(content(3_000, 1)));
+}
+
+/// The part stays while a record of its object is corrupt. That record is void, and stays until all
+/// drives vote. A rebuild that waited for the part would never finish.
+#[tokio::test(start_paused = true)]
+async fn leftover_part_does_not_block_rebuild() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
+    let drive = &fixture.drives[0];
+    let id = create(&store, "k").await.unwrap();
+    part(&store, "k", id, 1, b"part").await;
+    drive.inject_fault(Fault::DiscardError);
+    abort(&store, "k", id).await.unwrap();
+    quiesce().await;
+    drive.clear_fault(Fault::DiscardError);
+    let (writer, _) = crashing_store(&fixture, 2, 1, &[]);
+    assert!(try_put(&writer, "k", &put_params(1), b"x").await.is_err());
+    let void = headers(drive, "k").await[0];
+    assert!(drive.corrupt_log_record(&record_key("k"), void.created_seq, void.seq));
+    fixture.drives[1].wipe();
+    fixture.drives[1].inject_fault(Fault::Rebuilding);
+    let verified = verified_drives(&fixture.store(3)).await;
+    assert!(verified.contains(&1), "{verified:?}");
 }
 
 /// A rebuilt drive must not deny a record that only an offline drive could decide.

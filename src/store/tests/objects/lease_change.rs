@@ -42,6 +42,8 @@ pub(crate) struct HookedDrive {
     hook: HookSlot,
     /// The delay before a scan reaches the drive.
     scan_delay: Option<Duration>,
+    /// The delay before a read of records reaches the drive.
+    read_delay: Option<Duration>,
 }
 
 impl HookedDrive {
@@ -50,12 +52,20 @@ impl HookedDrive {
             drive: drive.clone(),
             hook: Arc::clone(hook),
             scan_delay: None,
+            read_delay: None,
         }
     }
 
     pub(crate) fn with_scan_delay(drive: &MemoryDrive, delay: Duration) -> Self {
         Self {
             scan_delay: Some(delay),
+            ..Self::new(drive, &HookSlot::default())
+        }
+    }
+
+    pub(crate) fn with_read_delay(drive: &MemoryDrive, delay: Duration) -> Self {
+        Self {
+            read_delay: Some(delay),
             ..Self::new(drive, &HookSlot::default())
         }
     }
@@ -88,7 +98,14 @@ impl Drive for HookedDrive {
         self.drive.commit(commit)
     }
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
-        self.intercept(After::Read, self.drive.read_records(request))
+        let Some(delay) = self.read_delay else {
+            return self.intercept(After::Read, self.drive.read_records(request));
+        };
+        let drive = self.drive.clone();
+        Box::pin(async move {
+            tokio::time::sleep(delay).await;
+            drive.read_records(request).await
+        })
     }
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
         let Some(delay) = self.scan_delay else {

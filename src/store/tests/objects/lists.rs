@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use drive::Fault;
 use proptest::prelude::{ProptestConfig, Strategy, any, proptest};
 use proptest::{collection, option, prop_oneof, sample};
+use quorum::ProtocolRule;
 use store::{ListItem, ListRequest, Store};
 
 use crate::fixture::{Fixture, delete, in_paused_time, list_request, put};
@@ -189,5 +190,12 @@ async fn drive_replaced_during_listing_hides_no_key() {
         fixture.drives[0].clear_fault(Fault::Stall);
     };
     let (page, ()) = tokio::join!(store.list(&request), replace);
-    assert_eq!(page.unwrap().entries.len(), 1);
+    assert_eq!(page.unwrap().entries.len(), 1, "key is omitted");
+}
+
+#[test]
+#[should_panic(expected = "key is omitted")]
+fn listing_from_rebuilding_drive_is_caught() {
+    quorum::disable_rule(ProtocolRule::ListOnlyVotingDrives);
+    drive_replaced_during_listing_hides_no_key();
 }

@@ -37,6 +37,7 @@ mod reversed_migration;
 mod rolled_back;
 mod scale;
 mod schedule;
+mod slow_migration;
 mod tags;
 mod under_replicated;
 mod upload_crashes;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use drive::{Fault, MemoryDrive};
+use quorum::ProtocolRule;
 use store::{
     Error, EtagPattern, HealDepth, ListRequest, ListedVersion, NoPeers, Preconditions, PutParams,
     SlotPool, Store, UploadsRequest, Versioning, VersionsRequest,
@@ -52,6 +53,17 @@ impl TwoPools {
     fn store(&self, epoch: u64, slot_pools: &[SlotPool]) -> Store {
         let sets = vec![self.old.set_config(0), self.new.set_config(1)];
         let store = Store::new(deployment(), sets, Arc::new(NoPeers));
+        store.set_slot_pools(slot_pools);
+        grant(&store, epoch);
+        store
+    }
+
+    /// Starts a store that crashes after `commits` single-drive commits.
+    fn crashing_store(&self, epoch: u64, slot_pools: &[SlotPool], commits: usize) -> Store {
+        let write_budget = Arc::new(AtomicUsize::new(commits));
+        let sets = [(&self.old, 0), (&self.new, 1)];
+        let sets = sets.map(|(fixture, pool)| crashing_set(fixture, pool, &write_budget, &[]));
+        let store = Store::new(deployment(), sets.into(), Arc::new(NoPeers));
         store.set_slot_pools(slot_pools);
         grant(&store, epoch);
         store
@@ -220,7 +232,7 @@ async fn migration_is_transparent_to_clients() {
 }
 
 /// The version must reference the part's files from after the re-encoding.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn migration_survives_target_drive_failure_while_copying_parts() {
     let pools = TwoPools::new();
     let (before, bytes) = (pools.store(1, &[]), content(3_000, 1));
@@ -448,8 +460,16 @@ async fn late_migration_tombstone_is_harmless_after_copy_is_rolled_back() {
         marked[0].clear_fault(Fault::Offline);
         let store = pools.store(4, &slot_pools);
         migrate_all(&store, "k").await;
-        assert!(get(&store, "k").await == Ok(bytes), "{size}");
+        let read = get(&store, "k").await;
+        assert!(read.expect("object is lost") == bytes, "{size}");
     }
+}
+
+#[test]
+#[should_panic(expected = "object is lost: NoSuchKey")]
+fn copy_rollback_without_recommit_is_caught() {
+    quorum::disable_rule(ProtocolRule::RecommitBeforeCopyRollback);
+    late_migration_tombstone_is_harmless_after_copy_is_rolled_back();
 }
 
 #[tokio::test(start_paused = true)]
@@ -474,14 +494,26 @@ async fn interrupted_copy_stays_hidden_after_migration_is_reversed() {
     // Read before a migration pass cleans up. Any two of the remaining drives include one with the
     // copy.
     let without = fail_other_drive(&pools.old, &offline);
-    assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
+    assert_eq!(
+        get(&store, "k").await.unwrap(),
+        acknowledged.as_bytes(),
+        "stale read"
+    );
     without.clear_fault(Fault::Offline);
     migrate_all(&store, "k").await;
     assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
 }
 
-#[tokio::test(start_paused = true)]
-async fn interrupted_copy_does_not_outlive_copy_of_its_delete_marker() {
+#[test]
+#[should_panic(expected = "stale read")]
+fn keeping_hidden_copy_is_caught() {
+    quorum::disable_rule(ProtocolRule::PurgeHiddenCopies);
+    interrupted_copy_stays_hidden_after_migration_is_reversed();
+}
+
+/// Interrupts the move of an object and its delete marker, then reverses the migration. The process
+/// that deletes the copies crashes after `commits` single-drive commits.
+async fn check_reversal_keeps_object_deleted(commits: usize) {
     let pools = TwoPools::new();
     let store = pools.store(1, &all_slots_in(1, None));
     try_put(&store, "k", &versioned_params(3), b"old")
@@ -496,15 +528,25 @@ async fn interrupted_copy_does_not_outlive_copy_of_its_delete_marker() {
     assert_eq!(with_copy.len(), 2);
     with_copy[0].inject_fault(Fault::Offline);
     let reversed = all_slots_in(1, Some(0));
-    pools
-        .store(3, &reversed)
-        .migrator()
-        .run_pass(&|| true)
-        .await;
+    let mover = pools.crashing_store(3, &reversed, commits);
+    mover.migrator().run_pass(&|| true).await;
+    drop(mover);
     with_copy[0].clear_fault(Fault::Offline);
     fail_other_drive(&pools.old, &with_copy);
     let got = get(&pools.store(4, &reversed), "k").await;
+    assert!(got.is_err(), "deleted object is visible");
     assert!(matches!(got, Err(Error::DeleteMarker { .. })), "{got:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_copy_does_not_outlive_copy_of_its_delete_marker() {
+    check_reversal_keeps_object_deleted(usize::MAX).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_purge_does_not_expose_object_behind_delete_marker() {
+    // Only the first tombstone is sent.
+    check_reversal_keeps_object_deleted(4).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -515,12 +557,7 @@ async fn interrupted_put_does_not_separate_key_from_its_upload() {
     let _ = tokio::time::timeout(wait, create(&before, "k")).await;
     drop(before);
     // The upload stays hidden, and the put reaches two drives of the target pool.
-    let write_budget = Arc::new(AtomicUsize::new(2));
-    let sets = [(&pools.old, 0), (&pools.new, 1)];
-    let sets = sets.map(|(fixture, pool)| crashing_set(fixture, pool, &write_budget, &[]));
-    let writer = Store::new(deployment(), sets.into(), Arc::new(NoPeers));
-    writer.set_slot_pools(&slot_pools);
-    grant(&writer, 2);
+    let writer = pools.crashing_store(2, &slot_pools, 2);
     let _ = tokio::time::timeout(wait, try_put(&writer, "k", &put_params(3), b"cut")).await;
     drop(writer);
     let with_copy = drives_with(&pools.new, RecordKind::Object).await;
@@ -536,14 +573,23 @@ async fn interrupted_put_does_not_separate_key_from_its_upload() {
     complete(&store, "k", id, vec![only]).await.unwrap();
 }
 
+#[test]
+#[should_panic(expected = "deleted object is visible")]
+fn purging_delete_marker_first_is_caught() {
+    quorum::disable_rule(ProtocolRule::PurgeOldestFirst);
+    interrupted_purge_does_not_expose_object_behind_delete_marker();
+}
+
+#[test]
+#[should_panic(expected = "deleted object is visible")]
+fn purging_only_delete_marker_is_caught() {
+    quorum::disable_rule(ProtocolRule::PurgeHiddenCopies);
+    interrupted_copy_does_not_outlive_copy_of_its_delete_marker();
+}
+
 /// Migrates the only key in epoch 2, and crashes after `commits` single-drive commits.
 async fn interrupt_move(pools: &TwoPools, slot_pools: &[SlotPool], commits: usize) {
-    let write_budget = Arc::new(AtomicUsize::new(commits));
-    let sets = [(&pools.old, 0), (&pools.new, 1)];
-    let sets = sets.map(|(fixture, pool)| crashing_set(fixture, pool, &write_budget, &[]));
-    let mover = Store::new(deployment(), sets.into(), Arc::new(NoPeers));
-    mover.set_slot_pools(slot_pools);
-    grant(&mover, 2);
+    let mover = pools.crashing_store(2, slot_pools, commits);
     assert_eq!(mover.migrator().run_pass(&|| true).await.remaining, 1);
 }
 
@@ -681,6 +727,13 @@ async fn version_in_target_is_sequenced_after_barrier_in_source() {
     );
     assert!(
         barrier.created_seq < object.created_seq,
-        "{barrier:?} {object:?}"
+        "version does not follow the barrier: {barrier:?} {object:?}"
     );
+}
+
+#[test]
+#[should_panic(expected = "version does not follow the barrier")]
+fn independent_sequences_in_both_sets_is_caught() {
+    quorum::disable_rule(ProtocolRule::SequencePastOtherSet);
+    version_in_target_is_sequenced_after_barrier_in_source();
 }

@@ -1,21 +1,24 @@
-//! Listings after a migration was reversed without the previous leaseholder's knowledge.
+//! Reads and listings after a migration was reversed without the previous leaseholder's knowledge.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Drive, MemoryDrive};
-use store::{HealDepth, NoPeers, SetConfig, SlotPool, Store, VersionsRequest};
+use quorum::ProtocolRule;
+use store::{HealDepth, SetConfig, SlotPool, Store, VersionsRequest};
 use tokio::time::sleep;
 
-use crate::fixture::{Fixture, deployment, grant, list_keys, list_request, put, quiesce};
+use crate::fixture::{Fixture, deployment, get, grant, list_keys, list_request, put, quiesce};
 use crate::heal_scan::run_scan;
 use crate::lease_change::HookedDrive;
+use crate::network::Network;
 
 /// Longer than a key takes to move.
-const SCAN_DELAY: Duration = Duration::from_secs(20);
+const DRIVE_DELAY: Duration = Duration::from_secs(20);
 
 fn start_store(sets: Vec<SetConfig>, epoch: u64, pool: u16, migrating_from: Option<u16>) -> Store {
-    let store = Store::new(deployment(), sets, Arc::new(NoPeers));
+    // A standalone store would not confirm its fences.
+    let store = Store::new(deployment(), sets, Network::new().transport(0));
     store.set_slot_pools(&vec![
         SlotPool {
             pool,
@@ -39,7 +42,7 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
     drop(before);
     let mover = start_store(sets(), 2, 1, Some(0));
     let delayed = |drive: &MemoryDrive| {
-        Arc::new(HookedDrive::with_scan_delay(drive, SCAN_DELAY)) as Arc<dyn Drive>
+        Arc::new(HookedDrive::with_scan_delay(drive, DRIVE_DELAY)) as Arc<dyn Drive>
     };
     let slow = SetConfig {
         drives: first.drives.iter().map(delayed).collect(),
@@ -52,7 +55,7 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
         after_version: None,
     };
     let migrate = async {
-        sleep(SCAN_DELAY / 4).await;
+        sleep(DRIVE_DELAY / 4).await;
         assert_eq!(mover.migrator().run_pass(&|| true).await.moved, 1);
         let leaseholder = start_store(sets(), 3, 0, Some(1));
         for _ in 0..3 {
@@ -64,4 +67,34 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
         tokio::join!(list_keys(&lister), lister.list_versions(&request), migrate);
     assert_eq!(keys, ["k"]);
     assert_eq!(page.unwrap().entries.len(), 1);
+}
+
+/// The key leaves the first pool after the lookup in the second, and before that in the first.
+#[tokio::test(start_paused = true)]
+async fn read_finds_key_moved_by_stale_leaseholder() {
+    let (first, second) = (Fixture::new(2, 2), Fixture::new(2, 2));
+    let sets = || vec![first.set_config(0), second.set_config(1)];
+    put(&start_store(sets(), 1, 0, None), "k", b"bytes").await;
+    let mover = start_store(sets(), 2, 1, Some(0));
+    let delayed = |drive: &MemoryDrive| {
+        Arc::new(HookedDrive::with_read_delay(drive, DRIVE_DELAY)) as Arc<dyn Drive>
+    };
+    let slow = SetConfig {
+        drives: first.drives.iter().map(delayed).collect(),
+        ..first.set_config(0)
+    };
+    let reader = start_store(vec![slow, second.set_config(1)], 3, 0, Some(1));
+    let migrate = async {
+        sleep(DRIVE_DELAY / 4).await;
+        assert_eq!(mover.migrator().run_pass(&|| true).await.moved, 1);
+    };
+    let (read, ()) = tokio::join!(get(&reader, "k"), migrate);
+    assert_eq!(read.unwrap(), b"bytes");
+}
+
+#[test]
+#[should_panic(expected = "NoSuchKey")]
+fn absence_before_fencing_is_caught() {
+    quorum::disable_rule(ProtocolRule::LookupAfterFencing);
+    read_finds_key_moved_by_stale_leaseholder();
 }
