@@ -67,6 +67,9 @@ const FAILURES_MAX: usize = 20;
 const DEFAULT_SEARCH_RUNS: u64 = 40;
 /// More runs than any mutant needs to be caught.
 const MUTANT_SEARCH_RUNS_MAX: u64 = 10_000;
+/// Seeds that differ by a multiple of this have the same topology, workload and kinds of faults,
+/// but different schedules.
+const SCHEDULE_STRIDE: u64 = 1_000_000_000;
 /// Heap bytes that may remain after a run. One-time process and thread allocations take about 500.
 const LEAKED_BYTES_MAX: i64 = 2 << 10;
 
@@ -155,10 +158,11 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     let plan = match env_u64("SARSEN_SIM_LEASE_CHURN").is_some()
         || mutant.is_some_and(Mutant::needs_lease_churn)
     {
-        true => SimulationPlan::with_lease_churn(seed),
-        false => SimulationPlan::new(seed),
+        true => SimulationPlan::with_lease_churn(seed % SCHEDULE_STRIDE),
+        false => SimulationPlan::new(seed % SCHEDULE_STRIDE),
     };
     SimulationPlan {
+        seed,
         mutant,
         loses_writes: plan.loses_writes || env_u64("SARSEN_SIM_LOST_WRITES").is_some(),
         object_lock: env_u64("SARSEN_SIM_LOCK").is_some(),
@@ -170,24 +174,23 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
 
 fn node_loss_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     SimulationPlan {
+        seed,
         mutant,
-        ..SimulationPlan::node_loss(seed)
+        ..SimulationPlan::node_loss(seed % SCHEDULE_STRIDE)
     }
 }
 
 fn object_lock_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     SimulationPlan {
-        mutant,
         object_lock: true,
-        ..SimulationPlan::new(seed)
+        ..plan_from_env(seed, mutant)
     }
 }
 
 fn foreign_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     SimulationPlan {
-        mutant,
         foreign_versions: true,
-        ..SimulationPlan::new(seed)
+        ..plan_from_env(seed, mutant)
     }
 }
 
@@ -471,17 +474,18 @@ fn is_caught(
     make_plan: PlanFactory,
     runs_left: &mut u64,
 ) -> bool {
-    let try_seeds = |seeds| {
-        search(
-            seeds,
-            Duration::MAX,
-            |seed| make_plan(seed, Some(mutant)),
-            1,
-        )
+    // A plan that caught the mutant before is likely to catch it again under another schedule.
+    let plan_for_attempt = |attempt: u64| {
+        let step = if attempt.is_multiple_of(4) {
+            1
+        } else {
+            SCHEDULE_STRIDE
+        };
+        make_plan(recorded_seed + attempt * step, Some(mutant))
     };
-    let next = recorded_seed + 1;
-    let failure = try_seeds(recorded_seed..next).1.pop().or_else(|| {
-        let (runs, mut failures) = try_seeds(next..next + MUTANT_SEARCH_RUNS_MAX.min(*runs_left));
+    let run_attempts = |attempts| search(attempts, Duration::MAX, plan_for_attempt, 1);
+    let failure = run_attempts(0..1).1.pop().or_else(|| {
+        let (runs, mut failures) = run_attempts(1..1 + MUTANT_SEARCH_RUNS_MAX.min(*runs_left));
         *runs_left -= runs;
         failures.pop()
     });
