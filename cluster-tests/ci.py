@@ -90,8 +90,7 @@ FOLDER_GROUPS = {
     "console": Group("2"),
     # All containers share the CPU weight of one cgroup, so any concurrent test can starve them.
     "containers": Group("0", "scripts/lab images", 180),
-    "packaging": Group("0", "require_packaging_test_tools; scripts/next-release", 240),
-    "update": Group("$workers", "scripts/next-release", 180),
+    "packaging": Group("0", "require_packaging_test_tools", 60),
 }
 
 
@@ -112,6 +111,8 @@ class Case(typing.NamedTuple):
     @property
     def group(self):
         group = FOLDER_GROUPS.get(self.folder, DEFAULT_GROUP)
+        if "next_release" in self.markers or self.folder in ("packaging", "update"):
+            group = Group(group.workers, f"{group.setup}\nscripts/next-release", group.setup_seconds + 240)
         return group._replace(workers="0") if "timing" in self.markers else group
 
 

@@ -153,11 +153,6 @@ run_cargo_test() {
         END { if (!found) { print "error: no test passed"; exit 1 } }'
 }
 
-# Runs the unit tests of the notification targets that development builds omit.
-test_broker_clients() {
-    run_cargo_test -p dev-features -p notify-targets --features notify-targets/brokers --lib --quiet
-}
-
 # Runs pytest. Paths may be relative to the repository root or to cluster-tests.
 pytest() (
     cd cluster-tests

@@ -21,7 +21,7 @@ def find_program(name):
     return shutil.which(os.environ.get(name.upper(), name))
 
 
-# The markers of tests that need MinIO. Their `scripts/soak` suites install it.
+# The markers of tests that need MinIO. CI and `scripts/soak` install it.
 NEEDS_MINIO = [pytest.mark.slow, pytest.mark.skipif(not find_program("minio"), reason="needs minio in PATH")]
 
 

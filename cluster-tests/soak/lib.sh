@@ -46,7 +46,7 @@ simulate() { # SEEDS TEST
 }
 
 shard_common_tests() { # MARKERS
-    shard -m "$1" --ignore=tests/{console,containers,migration,packaging,update}
+    shard -m "$1 and not next_release" --ignore=tests/{console,containers,migration,packaging,update}
 }
 
 crash_at_steps() { scripts/power syncs "steps:$((divisor == 1 ? 1 : 97))"; }

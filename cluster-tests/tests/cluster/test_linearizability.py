@@ -34,8 +34,9 @@ def test_linearizable_under_node_kills(lab, plan):
     check_under_fault(lab, plan, faults.kill_nodes)
 
 
-@pytest.mark.slow
+@pytest.mark.timing
 def test_linearizable_under_cluster_kills(lab, plan):
+    """Runs alone: on a busy machine, the restarts leave too little time for the minimum of writes."""
     check_under_fault(lab, plan, faults.kill_all_nodes)
 
 

@@ -30,6 +30,7 @@ def expect_rollout(console, title, text):
     expect(progress).to_contain_text(text, timeout=ROLLOUT_SECONDS * 1000)
 
 
+@pytest.mark.next_release
 def test_update_is_paused_resumed_and_rolled_back_without_a_reload(cluster, releases, console):
     console.click("Start update")
     console.field("Release bundle").set_input_files(releases.next)
@@ -52,6 +53,7 @@ def test_update_is_paused_resumed_and_rolled_back_without_a_reload(cluster, rele
 
 
 @pytest.mark.parametrize("cluster", [1], indirect=True)
+@pytest.mark.next_release
 def test_single_node_reports_bad_releases_then_updates_and_finalizes(cluster, releases, console):
     console.click("Start update")
     console.field("Release bundle").set_input_files({"name": "a.bundle", "mimeType": "", "buffer": b"not a bundle"})

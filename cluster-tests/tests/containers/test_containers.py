@@ -594,6 +594,7 @@ def test_lab_logs_shows_all_nodes_or_one():
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("compose_lab")
+@pytest.mark.next_release
 def test_lab_upgrade_replaces_every_container_while_the_cluster_serves():
     client = Client()
     run("curl", "-s", "-K", f"target/{PROJECT}/curl.conf", "-XPUT", f"https://{ENVIRONMENT['LAB_ADDRESS']}/bucket")

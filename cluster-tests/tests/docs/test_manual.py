@@ -140,13 +140,12 @@ def run_script(script, home, cwd):
     return output
 
 
-@for_pages(
-    [
-        pytest.param(page, marks=[pytest.mark.slow] if page.name in SLOW_PAGES else [])
-        for page in PAGES
-        if page.parent != ROOT and code(page, "sh")
-    ]
-)
+def list_markers(page):
+    markers = {"slow": page.name in SLOW_PAGES, "next_release": "$NEXT_BINARY" in page.read_text()}
+    return [getattr(pytest.mark, name) for name, applies in markers.items() if applies]
+
+
+@for_pages([pytest.param(page, marks=list_markers(page)) for page in PAGES if page.parent != ROOT and code(page, "sh")])
 def test_commands_succeed(page, home):
     server = SERVER if "<!-- test: server -->" in page.read_text() else ""
     if "$NEXT_BINARY" in page.read_text():
