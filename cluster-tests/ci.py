@@ -51,7 +51,7 @@ CORE_CASES = (
     "encryption/test_sse.py::test_independent_decoder_decrypts_the_drives",
     "replication/test_replication.py::test_versions_changes_and_deletions_reach_the_target",
     "tls/test_certificate_reload.py::test_certificate_reload_applies_to_new_connections_and_keeps_old_ones",
-    "update/test_rolling_update.py::test_two_nodes_restart_only_after_confirmation",
+    "update/test_rolling_update.py::test_drained_node_stays_unready_and_blocks_other_maintenance",
 )
 # Prefixes of changed paths, and the test folders that they affect.
 AFFECTED_FOLDERS = {
@@ -111,7 +111,7 @@ class Case(typing.NamedTuple):
     @property
     def group(self):
         group = FOLDER_GROUPS.get(self.folder, DEFAULT_GROUP)
-        if "next_release" in self.markers or self.folder in ("packaging", "update"):
+        if "next_release" in self.markers or self.folder == "update":
             group = Group(group.workers, f"{group.setup}\nscripts/next-release", group.setup_seconds + 240)
         return group._replace(workers="0") if "timing" in self.markers else group
 
@@ -170,7 +170,7 @@ def find_changed_paths(head):
 
 def run(cases, group, *options):
     """Runs tests in the given order, and exits if one fails."""
-    number = len(list(OUTPUT.glob("*.xml"))) + 1
+    number = len(list(OUTPUT.glob("[0-9]*.xml"))) + 1
     selection = OUTPUT / f"{number}.txt"
     selection.write_text("".join(f"tests/{case.name}\n" for case in cases))
     files = dict.fromkeys(f"tests/{case.file}" for case in cases)
@@ -196,6 +196,7 @@ def fill(cases, deadline):
     head = git("rev-parse", "HEAD")
     paths = find_changed_paths(head)
     candidates = shuffle([case for case in cases if "release" not in case.markers], head)
+    finished_setups = set()
     # Each tier may use a share of the remaining time, so that a large change still leaves a rotation.
     for title, tier, share in (
         ("changed tests", select_changed(candidates, paths), 2 / 3),
@@ -206,7 +207,11 @@ def fill(cases, deadline):
         tier, until = without_passed(tier), time.time() + seconds
         print(f"==> {title}: {len(tier)} tests, for at most {seconds:.0f} s", flush=True)
         for group, batch in itertools.groupby(tier, lambda case: case.group):
-            if time.time() + group.setup_seconds < until:
+            # A group's set-up must fit in the budget, but does not count towards the tier's share.
+            setup_seconds = 0 if group.setup in finished_setups else group.setup_seconds
+            if time.time() < min(until, deadline - setup_seconds):
+                until = min(until + setup_seconds, deadline)
+                finished_setups.add(group.setup)
                 run(list(batch), group, f"--deadline={until}")
     print_left_out(cases, paths)
 

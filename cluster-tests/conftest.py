@@ -83,7 +83,7 @@ def pytest_collection_modifyitems(config, items):
         if (minimum := item.get_closest_marker("min_nodes")) and option.nodes < minimum.args[0]:
             item.add_marker(pytest.mark.skip(reason=f"needs at least {minimum.args[0]} nodes"))
         if option.timeout is None:
-            is_long = item.get_closest_marker("slow") or item.get_closest_marker("timing")
+            is_long = any(map(item.get_closest_marker, ("slow", "timing"))) or "releases" in item.fixturenames
             seconds = LONG_TIMEOUT_SECONDS if is_long else float(config.getini("timeout"))
             # The timeout grows with the requested duration.
             if "plan" in item.fixturenames:

@@ -47,7 +47,9 @@ jobs:
           git config user.name 'github-actions[bot]'
           git config user.email '41898282+github-actions[bot]@users.noreply.github.com'
           git commit --all --message 'soak: record the nightly results'
-          git pull --rebase
+          git pull --rebase --strategy-option theirs
+          scripts/soak --render
+          git commit --all --amend --no-edit
           git push
 
   advisories:

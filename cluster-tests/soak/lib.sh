@@ -53,6 +53,7 @@ crash_at_steps() { scripts/power syncs "steps:$((divisor == 1 ? 1 : 97))"; }
 test_cluster() { shard -n 2 -m 'not timing' tests/cluster; }
 
 test_clients() {
+    require_next_release
     [ "$part" -gt 2 ] || export LOG_LEVEL=trace
     part=$((2 - part % 2)) parts=2 shard -n 2 -m 'not timing' -k 'not through_all_nodes' \
         --ignore=tests/{cluster,containers,docs,packaging,update}

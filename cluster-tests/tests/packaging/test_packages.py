@@ -220,6 +220,7 @@ def test_upgrade_keeps_the_server_running_and_purge_keeps_the_data(host):
 
 
 @pytest.mark.root
+@pytest.mark.next_release
 def test_update_waits_for_the_package_until_the_manual_makes_the_binary_writable(host):
     with contextlib.closing(Releases()) as releases:
         shutil.copy(releases.next, host.mnt / "next.bundle")

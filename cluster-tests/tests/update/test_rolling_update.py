@@ -40,7 +40,7 @@ def repeating(action, pause):
 
 @pytest.mark.timing
 def test_update_rollback_update_and_finalize_fail_no_request(releases, plan):
-    """The retries of an SDK last only a few seconds, so `scripts/test --full` runs this test alone."""
+    """The retries of an SDK last only a few seconds, so this test runs alone."""
     for number in range(plan.rounds):
         with UpdatableLab(releases, plan.nodes, plan.drives) as lab:
             run_round(lab.start(), releases, f"{plan.seed}/{number}")
