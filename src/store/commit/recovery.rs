@@ -94,6 +94,17 @@ const ALL_DRIVES_TIMEOUT: Duration = Duration::from_millis(500);
 const KNOWN_SLOW_TIMEOUT: Duration = Duration::from_millis(10);
 
 impl WaitFor {
+    /// Returns the number of drives that must respond.
+    fn min_responses(self, set: &ErasureSet) -> usize {
+        match self {
+            Self::Quorum => set.standard.read_quorum(),
+            Self::All | Self::AllWithTimeout => set.len(),
+            Self::OnlineWithTimeout => {
+                (set.len() - set.offline_count()).max(set.standard.read_quorum())
+            }
+        }
+    }
+
     /// Awaits `query` with this mode's timeout, if any. Cancelling a read is safe.
     async fn wait<T>(
         self,
@@ -128,13 +139,7 @@ pub(crate) async fn recover_key_presuming(
         guard.protects(record_key) || is_rule_disabled(ProtocolRule::HealTakesKeyLock),
         "recovery read does not hold the lock of its key"
     );
-    let min_responses = match wait_for {
-        WaitFor::Quorum => set.standard.read_quorum(),
-        WaitFor::All | WaitFor::AllWithTimeout => set.len(),
-        WaitFor::OnlineWithTimeout => {
-            (set.len() - set.offline_count()).max(set.standard.read_quorum())
-        }
-    };
+    let min_responses = wait_for.min_responses(set);
     let mut selector = requested;
     // Records that are on enough drives to be completed, but have too few readable shards.
     let mut unreadable = Vec::new();
