@@ -54,6 +54,8 @@ use crate::shards::inline::{self, KeyRef};
 
 /// How often heal checks whether a client is waiting for the key's lock.
 const YIELD_INTERVAL: Duration = Duration::from_millis(500);
+/// The limit to which that interval grows for a busy key during a rebuild.
+const REBUILD_YIELD_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// Whether heal repairs what it finds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +88,9 @@ pub(crate) struct HealTarget<'a> {
     /// The damaged versions that the last round found.
     pub(crate) damaged: Mutex<Vec<DamagedVersion>>,
     /// Whether a round has released the lock to a client.
-    has_yielded: AtomicBool,
+    has_yielded: bool,
+    /// How long one step of a round may keep a client waiting.
+    yield_interval: Duration,
     /// The records in which earlier rounds found no bad shard.
     intact: Mutex<BTreeMap<SequenceNumber, ShardCheck>>,
 }
@@ -132,14 +136,15 @@ pub(crate) async fn heal_and_report(
     } else {
         depth
     };
-    let target = HealTarget {
+    let mut target = HealTarget {
         set,
         key_ref,
         depth,
         mode,
         file_missing: AtomicBool::new(false),
         damaged: Mutex::default(),
-        has_yielded: AtomicBool::new(false),
+        has_yielded: false,
+        yield_interval: YIELD_INTERVAL,
         intact: Mutex::default(),
     };
     let started = Instant::now();
@@ -179,32 +184,6 @@ pub(crate) async fn heal_and_report(
 
 /// Heal released the lock to a client before it had determined the key's state.
 const YIELDED_TO_CLIENT: Error = Error::Unavailable(Cause::HealPreempted);
-
-/// Awaits `work`, or returns `None` if it is slow and a client is waiting for the lock.
-async fn cancel_if_contended<T>(guard: &KeyGuard, work: impl Future<Output = T>) -> Option<T> {
-    let mut work = pin!(work);
-    loop {
-        match timeout(YIELD_INTERVAL, &mut work).await {
-            Ok(result) => return Some(result),
-            Err(_) if guard.has_waiting_client() => return None,
-            Err(_) => {}
-        }
-    }
-}
-
-/// Runs `work` to completion, but releases the lock if it is slow and a client is waiting. Returns
-/// the guard if it is still held.
-async fn unlock_if_contended<T>(
-    guard: KeyGuard,
-    work: impl Future<Output = T>,
-) -> (T, Option<KeyGuard>) {
-    let mut work = pin!(work);
-    if let Some(result) = cancel_if_contended(&guard, &mut work).await {
-        return (result, Some(guard));
-    }
-    drop(guard);
-    (work.await, None)
-}
 
 /// The outcome of one heal round.
 enum RoundOutcome {
@@ -248,7 +227,7 @@ fn is_shadowed(votes: &QuorumResponses, history: &History) -> bool {
 }
 
 impl HealTarget<'_> {
-    async fn run(&self) -> Result<KeyHealReport, Error> {
+    async fn run(&mut self) -> Result<KeyHealReport, Error> {
         let mut report = KeyHealReport::unknown(self.set.len());
         let (mut unreadable, mut stale_before, mut held) = (Vec::new(), None, None);
         let mut rounds = 0;
@@ -264,7 +243,12 @@ impl HealTarget<'_> {
                     guard
                 }
             };
-            let round = self.run_round(guard, &mut unreadable, &mut report).await?;
+            let round = match self.run_round(guard, &mut unreadable, &mut report).await {
+                Err(error) if error == YIELDED_TO_CLIENT && self.extend_yield_interval() => {
+                    continue;
+                }
+                result => result?,
+            };
             // A round that completes an interrupted commit counts no versions.
             if report.versions > 0 {
                 report.stale_before = *stale_before.get_or_insert(report.stale_after);
@@ -273,9 +257,54 @@ impl HealTarget<'_> {
                 RoundOutcome::Done => return Ok(report),
                 RoundOutcome::Continue(kept) => held = kept,
             }
-            self.has_yielded.fetch_or(held.is_none(), Ordering::Relaxed);
+            if held.is_none() {
+                self.has_yielded = true;
+                self.extend_yield_interval();
+            }
         }
         held.map(|_| report).ok_or(YIELDED_TO_CLIENT)
+    }
+
+    /// Gives later rounds more time if a drive is rebuilding, because one unhealed key keeps it out
+    /// of the quorum. Returns whether the interval has grown.
+    fn extend_yield_interval(&mut self) -> bool {
+        let can_grow =
+            self.yield_interval < REBUILD_YIELD_INTERVAL_MAX && self.set.has_rebuilding_drive();
+        if can_grow {
+            self.yield_interval *= 2;
+        }
+        can_grow
+    }
+
+    /// Awaits `work`, or returns `None` if it is slow and a client is waiting for the lock.
+    async fn cancel_if_contended<T>(
+        &self,
+        guard: &KeyGuard,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
+        let mut work = pin!(work);
+        loop {
+            match timeout(self.yield_interval, &mut work).await {
+                Ok(result) => return Some(result),
+                Err(_) if guard.has_waiting_client() => return None,
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Runs `work` to completion, but releases the lock if it is slow and a client is waiting.
+    /// Returns the guard if it is still held.
+    async fn unlock_if_contended<T>(
+        &self,
+        guard: KeyGuard,
+        work: impl Future<Output = T>,
+    ) -> (T, Option<KeyGuard>) {
+        let mut work = pin!(work);
+        if let Some(result) = self.cancel_if_contended(&guard, &mut work).await {
+            return (result, Some(guard));
+        }
+        drop(guard);
+        (work.await, None)
     }
 
     fn object_name(&self) -> String {
@@ -371,7 +400,9 @@ impl HealTarget<'_> {
             responses: &responses,
             votes: &votes,
         };
-        let repaired = unlock_if_contended(guard, self.repair(&round, &mut history, report)).await;
+        let repaired = self
+            .unlock_if_contended(guard, self.repair(&round, &mut history, report))
+            .await;
         // Another round cannot help offline drives.
         let online_drives_healthy = !report.is_damaged()
             && report
@@ -379,7 +410,7 @@ impl HealTarget<'_> {
                 .intersection(responses.votes.responded())
                 .is_empty();
         // Obsolete records are discarded only under the lock, so try one more, shorter round.
-        let is_final = self.mode == HealMode::DryRun || self.has_yielded.load(Ordering::Relaxed);
+        let is_final = self.mode == HealMode::DryRun || self.has_yielded;
         let is_finished = report.clean && is_final || online_drives_healthy;
         let guard = match repaired {
             (Ok(false), Some(guard)) if self.mode == HealMode::Repair => guard,
@@ -389,8 +420,9 @@ impl HealTarget<'_> {
             (Err(error), Some(_)) => return Err(error),
             (_, guard) => return Ok(RoundOutcome::Continue(guard)),
         };
-        let discarded =
-            cancel_if_contended(&guard, self.discard(lease, &votes, &history, report)).await;
+        let discarded = self
+            .cancel_if_contended(&guard, self.discard(lease, &votes, &history, report))
+            .await;
         Ok(match discarded.ok_or(YIELDED_TO_CLIENT)? {
             true => RoundOutcome::Continue(Some(guard)),
             false => RoundOutcome::Done,
@@ -440,7 +472,8 @@ impl HealTarget<'_> {
                 .iter()
                 .map(|drive| drive.read_records(request.clone())),
         );
-        let results = cancel_if_contended(guard, results)
+        let results = self
+            .cancel_if_contended(guard, results)
             .await
             .ok_or(YIELDED_TO_CLIENT)?;
         let mut responses = DriveResponses::new(set.len());
@@ -637,7 +670,7 @@ impl HealTarget<'_> {
     ) -> Result<Vec<ShardHealth>, Error> {
         let votes = &responses.votes;
         let drives = (votes.responded(), votes.drives_with(header));
-        if self.has_yielded.load(Ordering::Relaxed)
+        if self.has_yielded
             && let Some(check) = self.intact.lock().get(&header.seq)
             && check.drives == drives
         {

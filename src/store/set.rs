@@ -313,6 +313,13 @@ impl ErasureSet {
         }
     }
 
+    /// Returns whether any drive is being rebuilt.
+    pub(crate) fn has_rebuilding_drive(&self) -> bool {
+        self.drives
+            .iter()
+            .any(|drive| drive.status() == Status::Rebuilding)
+    }
+
     /// Returns the number of offline drives.
     pub(crate) fn offline_count(&self) -> usize {
         (0..self.len())

@@ -578,9 +578,5 @@ fn has_due_tombstone(set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot
 
 /// Returns whether heal keeps the due tombstones of a slot although the key is healthy.
 fn defers_collection(set: &ErasureSet, slot: Slot) -> bool {
-    set.migrating_slots.read().contains(slot)
-        || set
-            .drives
-            .iter()
-            .any(|it| it.status() == Status::Rebuilding)
+    set.migrating_slots.read().contains(slot) || set.has_rebuilding_drive()
 }

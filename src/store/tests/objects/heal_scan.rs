@@ -1,16 +1,18 @@
 //! Heal scans and scrubs repair all damage, and report the store as healed only when it is.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drive::{Fault, MemoryDrive};
 use store::{Error, HealDepth, NoPeers, ScanStats, Store, Versioning};
 use types::Epoch;
 
 use crate::fixture::{
-    Fixture, content, delete, delete_version, find, flip_bit, get, grant, headers, list_keys, put,
-    put_if_absent, put_params, quiesce, record_id, record_key, try_put,
+    Fixture, content, delete, delete_version, deployment, find, flip_bit, get, grant, headers,
+    list_keys, put, put_if_absent, put_params, quiesce, record_id, record_key, try_put,
 };
 
+use crate::lease_change::HookedDrive;
 use crate::upload_crashes::crashing_store;
 use crate::uploads::{abort, complete, create, part};
 
@@ -135,6 +137,32 @@ pub(crate) async fn verified_drives(store: &Store) -> Vec<usize> {
         .iter()
         .map(|drive| drive.drive_index)
         .collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn rebuild_finishes_a_busy_key_although_a_drive_is_slow() {
+    let fixture = Fixture::new(2, 2);
+    let mut set = fixture.set_config(0);
+    let delay = Duration::from_millis(1_200);
+    set.drives[3] = Arc::new(HookedDrive::with_read_delay(&fixture.drives[3], delay));
+    let store = Store::new(deployment(), vec![set], Arc::new(NoPeers));
+    grant(&store, 1);
+    let mut params = put_params(1);
+    params.versioning = Versioning::Enabled;
+    try_put(&store, "k", &params, b"a").await.unwrap();
+    quiesce().await;
+    fixture.drives[1].wipe();
+    fixture.drives[1].inject_fault(Fault::Rebuilding);
+    let client = async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            try_put(&store, "k", &params, b"b").await.unwrap();
+        }
+    };
+    tokio::select! {
+        verified = verified_drives(&store) => assert!(verified.contains(&1), "{verified:?}"),
+        () = client => unreachable!(),
+    }
 }
 
 /// Offline and rebuilding drives do not count toward that quorum.
