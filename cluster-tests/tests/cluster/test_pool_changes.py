@@ -7,8 +7,10 @@ import tempfile
 import time
 import types
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import pytest
+from botocore.retries import quota
 
 from harness import assert_equal, body, wait_until
 from harness.admin_api import admin_request, build_zip
@@ -92,7 +94,9 @@ class Pools:
 
 def retrying_client(node):
     """Returns a client that retries through a lease failover."""
-    return node.client(retries={"max_attempts": 10, "mode": "standard"})
+    # The default quota allows 35 retries for all requests together. Two restarts of a node use it up.
+    with mock.patch.object(quota, "RetryQuota", return_value=quota.RetryQuota(1_000_000)):
+        return node.client(retries={"max_attempts": 10, "mode": "standard"})
 
 
 @pytest.mark.root
@@ -557,7 +561,9 @@ def test_decommissioned_pool_is_reused_only_if_all_nodes_list_it():
 @pytest.mark.root
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
+@pytest.mark.timing
 def test_new_nodes_replace_old_nodes_under_load(plan):
+    """Runs alone: on a busy machine, eight nodes miss the fixed deadlines of Raft."""
     with Pools(4, (1,), later=4) as pools:
         old, new = pools.nodes, pools.later
         bucket = old[0].bucket()
