@@ -4,7 +4,9 @@ import contextlib
 import functools
 import os
 import random
+import select
 import signal
+import time
 
 import pytest
 
@@ -21,6 +23,10 @@ CLEANUP_TIMEOUT_SECONDS = 30
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
 
 worker_pids = []
+
+if "FAKETIME" in os.environ:
+    # libfaketime 0.9.10 also shifts the monotonic deadline of `time.sleep`, which then fails with EINVAL.
+    time.sleep = functools.partial(select.select, [], [], [])
 
 
 def pytest_addoption(parser, pluginmanager):
