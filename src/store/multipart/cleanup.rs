@@ -31,6 +31,8 @@ const CLEANUP_CONCURRENCY: usize = 16;
 /// How many times the drives are polled while some still lack the object's record.
 const MAX_POLLS: usize = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the cleanup of an aborted upload waits for a drive that lacks one of its parts.
+const LATE_PART_DELAY: Duration = Duration::from_secs(2);
 
 /// The error of a cleanup that must wait for an offline drive.
 pub(crate) const NOT_ALL_RESPOND: Error = Error::Unavailable(Cause::NotAllDrivesResponded);
@@ -119,7 +121,7 @@ async fn try_clean_up_parts(
         let cleanup = discard_part(set, &record_key, fence, references).await;
         (record_key, cleanup)
     });
-    let cleanup: Vec<_> = cleanup
+    let mut cleanup: Vec<_> = cleanup
         .buffer_unordered(CLEANUP_CONCURRENCY)
         .collect()
         .await;
@@ -133,6 +135,15 @@ async fn try_clean_up_parts(
     }
     for (record_key, _) in cleanup.iter().filter(|(_, cleanup)| cleanup.retained) {
         set.heal_queue.push(record_key, slot, HealDepth::Records);
+    }
+    // A read does not wait for a drive's pending commits, so a part can still appear on a slow
+    // drive. After a completion, `wait_for_references` has already waited for that drive.
+    cleanup.retain(|(_, cleanup)| cleanup.done && !cleanup.on_all_drives);
+    if matches!(referenced, ReferencedParts::Nothing) && !cleanup.is_empty() {
+        sleep(LATE_PART_DELAY).await;
+        for (record_key, _) in cleanup {
+            discard_part(set, &record_key, fence, references).await;
+        }
     }
     Ok(())
 }

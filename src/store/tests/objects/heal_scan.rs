@@ -298,6 +298,21 @@ async fn unavailable_part_blocks_rebuild() {
     assert_eq!(get(&store, "k").await, Ok(content(3_000, 1)));
 }
 
+#[tokio::test(start_paused = true)]
+async fn part_that_reaches_a_drive_just_after_its_abort_needs_no_scan() {
+    let fixture = Fixture::new(2, 2);
+    let (store, slow) = (fixture.store(1), &fixture.drives[3]);
+    let id = create(&store, "k").await.unwrap();
+    slow.inject_fault(Fault::LateCommits);
+    part(&store, "k", id, 1, &content(300 << 10, 1)).await;
+    abort(&store, "k", id).await.unwrap();
+    tokio::time::sleep(Duration::from_millis(50)).await;
+    slow.clear_fault(Fault::LateCommits);
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let stats = run_scan(&store, HealDepth::Records).await;
+    assert_eq!(stats.keys, 1, "only the upload's tombstone remains");
+}
+
 /// The part stays while a record of its object is corrupt. That record is void, and stays until all
 /// drives vote. A rebuild that waited for the part would never finish.
 #[tokio::test(start_paused = true)]
