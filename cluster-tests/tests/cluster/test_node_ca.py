@@ -230,7 +230,7 @@ def test_recovery_with_replaced_peers_keeps_the_rotated_ca():
         for node in lost:
             node.wipe()
             shutil.rmtree(node.home / "state")
-        # As in the manual, the survivor starts first. The empty majority would otherwise bootstrap anew.
+        # As in the manual, the survivor starts first. The empty majority would otherwise create a deployment.
         first.spawn()
         wait_until("the survivor has started", lambda: first.log.read_text().count("S3 API: ready") == 2, 90)
         for node in lost:
