@@ -80,7 +80,7 @@ check_nonces() {
     [ ! -s "$build/repeated-nonces" ] || fail "nonces were reused: see $build/repeated-nonces"
 }
 
-# Statically linked programs (MinIO, mc, Pebble) ignore libfaketime, so their tests are not included.
+# Go programs (MinIO, mc, s5cmd, Pebble) ignore libfaketime, so their tests are not included.
 test_five_years_ahead() {
     require 'command -v faketime' faketime
     local crates=(admin-api admin-types auth cli http-client iam kms lifecycle migrate rpc s3-api
@@ -92,7 +92,7 @@ test_five_years_ahead() {
     run_cargo_test --quiet --lib -p dev-features "${crates[@]/#/-p}" \
         --config "target.'cfg(unix)'.runner = 'env ${clock[*]}'"
     export "${clock[@]}"
-    shard -m 'not slow' \
+    shard -m 'not slow' -k 'not test_tools_copy' \
         tests/admin/test_deployment.py \
         tests/cli/test_lock_commands.py \
         tests/clients/test_mc_replay.py \
