@@ -9,6 +9,7 @@ use crate::history::{
 };
 use crate::mutants::{ProtocolRule, is_rule_disabled};
 use crate::responses::{MergedRecord, QuorumResponses, VersionSelector};
+use crate::undecidable::is_unconfirmed_predecessor;
 use crate::write_policy::is_write_quorum;
 
 /// The leaseholder's next step after a fenced read.
@@ -91,6 +92,15 @@ fn decide(
     let records = match responses.merge(selector) {
         Ok(records) => records,
         Err(seq) => return RecoveryDecision::Conflict(seq),
+    };
+    // Readers may have seen a version without its unconfirmed predecessor. Completing that would
+    // insert it into their history, so every drive first gets the chance to prove it void.
+    let can_recommit = |record: &MergedRecord| {
+        let precedes =
+            |other: &MergedRecord| is_unconfirmed_predecessor(&record.header, &other.header);
+        let may_be_void =
+            !responses.pending().is_empty() || never_committed(responses, selector, record);
+        can_recommit(record) && !(may_be_void && records.iter().any(precedes))
     };
     let mut states = classify(&records);
     for (record, state) in records.iter().zip(&mut states) {

@@ -21,6 +21,11 @@ pub(crate) fn predecessor(header: &RecordHeader) -> SequenceNumber {
     SequenceNumber::new(header.prev.epoch, header.prev.sequence & !UNCONFIRMED_BIT)
 }
 
+/// Returns whether `successor` was written while the version of `record` was undecidable.
+pub(crate) fn is_unconfirmed_predecessor(record: &RecordHeader, successor: &RecordHeader) -> bool {
+    successor.prev.sequence & UNCONFIRMED_BIT != 0 && predecessor(successor) == record.created_seq
+}
+
 /// Applies rule 3, and presumes the records for which it would wait.
 ///
 /// Call this only when no response is pending. `unreadable` names records that have enough copies
@@ -178,6 +183,30 @@ mod tests {
             RecoveryDecision::Wait
         );
         assert!(mutually_exclusive(&next, &versioned(3, 1).after(2, 1)));
+    }
+
+    /// A listing from drives 0 and 1 has shown `next` without its predecessor.
+    #[test]
+    fn unconfirmed_predecessor_is_completed_only_if_it_may_have_committed() {
+        let undecided = versioned(2, 2).at(1);
+        let next = versioned(2, 2).after(3, 1 | UNCONFIRMED_BIT);
+        let both = [marked(next), unmarked(undecided)];
+        let decide = |responses: &_| decide_recovery(responses, VersionSelector::All);
+        let mut responses = votes(&[None, Some(&both[..1]), Some(&both), Some(&both)]);
+        assert_eq!(decide(&responses), RecoveryDecision::Wait);
+
+        let mut offline = responses.clone();
+        offline.add_failure(0);
+        assert!(matches!(
+            decide(&offline),
+            RecoveryDecision::Recommit { .. }
+        ));
+
+        responses.add_vote(0, vec![marked(next)]);
+        let RecoveryDecision::Decided(history) = decide(&responses) else {
+            panic!("all drives have responded");
+        };
+        assert_eq!(history.void, [undecided]);
     }
 
     #[test]
