@@ -6,6 +6,7 @@ use std::net::{Shutdown, SocketAddr};
 use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use proto::drive_client::DriveClient;
 use rustls_pki_types::ServerName;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -26,6 +27,7 @@ use tonic::body::Body;
 use crate::credentials::Credentials;
 use crate::mismatch::MismatchLogger;
 use crate::protocol;
+use crate::resolver::Resolver;
 use crate::socket::{buffered_socket, enlarge_write_buffer};
 use crate::traffic::TrafficCounters;
 
@@ -34,6 +36,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Initial delay after a failed attempt. It doubles with each further failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Interval between lookups while a connection uses an address that did not resolve.
+const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between HTTP/2 keep-alive pings.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -94,6 +98,7 @@ pub(crate) struct NotSent(pub(crate) Arc<str>);
 pub(crate) struct Channel {
     state: watch::Receiver<State>,
     task: AbortHandle,
+    is_unresolved: Arc<AtomicBool>,
     pub(crate) traffic: Arc<TrafficCounters>,
 }
 
@@ -108,11 +113,14 @@ impl Channel {
     pub(crate) fn new(endpoint: Endpoint, class: TrafficClass) -> Self {
         let (sender, state) = watch::channel(State::Connecting);
         let traffic = Arc::default();
-        let reconnect = reconnect_loop(endpoint, class, sender, Arc::clone(&traffic));
+        let resolver = Resolver::default();
+        let is_unresolved = Arc::clone(&resolver.is_failing);
+        let reconnect = reconnect_loop(endpoint, resolver, class, sender, Arc::clone(&traffic));
         let task = tokio::spawn(reconnect).abort_handle();
         Self {
             state,
             task,
+            is_unresolved,
             traffic,
         }
     }
@@ -120,6 +128,11 @@ impl Channel {
     /// Whether there is a connection now.
     pub(crate) fn is_up(&self) -> bool {
         matches!(&*self.state.borrow(), State::Up(sender) if !sender.is_closed())
+    }
+
+    /// Whether the peer is connected although its name does not resolve.
+    pub(crate) fn is_unresolved(&self) -> bool {
+        self.is_up() && self.is_unresolved.load(Ordering::Relaxed)
     }
 
     /// Returns a future that completes at the next change of the connection state.
@@ -178,21 +191,17 @@ pub(crate) fn as_not_sent(status: &Status) -> Option<&NotSent> {
 
 async fn reconnect_loop(
     endpoint: Endpoint,
+    mut resolver: Resolver,
     class: TrafficClass,
     state: watch::Sender<State>,
     traffic: Arc<TrafficCounters>,
 ) {
     let mut backoff = BACKOFF_MIN;
     let mismatches = MismatchLogger::default();
-    // The DNS lookup outlives a timed-out attempt. If one name server is down, every lookup may
-    // take longer than the timeout.
-    let mut lookup = None;
     loop {
         let attempt = async {
-            let resolve = || Box::pin(lookup_host(endpoint.address.clone()));
-            let addresses = lookup.get_or_insert_with(resolve).await;
-            lookup = None;
-            connect(&endpoint, &addresses?.collect::<Vec<_>>(), class, &traffic).await
+            let addresses = resolver.resolve(&endpoint.address).await?;
+            connect(&endpoint, addresses, class, &traffic).await
         };
         let reason = match timeout(CONNECT_TIMEOUT, attempt).await {
             Ok(Ok((sender, connection))) => {
@@ -200,7 +209,17 @@ async fn reconnect_loop(
                 state.send_replace(State::Up(sender));
                 backoff = BACKOFF_MIN;
                 let connected_at = Instant::now();
-                let ended = connection.await;
+                let retry_lookup = async {
+                    while resolver.is_failing.load(Ordering::Relaxed) {
+                        sleep(LOOKUP_RETRY_INTERVAL).await;
+                        let _ = resolver.resolve(&endpoint.address).await;
+                    }
+                    std::future::pending().await
+                };
+                let ended = tokio::select! {
+                    ended = connection => ended,
+                    never = retry_lookup => never,
+                };
                 tracing::debug!(address = endpoint.address, ?class, ?ended, "disconnected");
                 traffic.record_disconnect();
                 state.send_replace(State::Connecting);

@@ -46,6 +46,7 @@ mod peers;
 mod protocol;
 mod reader;
 mod remote_drive;
+mod resolver;
 mod server;
 mod service;
 mod shard_pins;
