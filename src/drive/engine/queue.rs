@@ -22,6 +22,8 @@ const MAX_BATCH_BYTES: usize = 8 << 20;
 const MAX_BATCH_JOBS: usize = 4096;
 /// Jobs are rejected above this backlog, because a drive that far behind is effectively hung.
 const MAX_QUEUE_BYTES: usize = 256 << 20;
+/// Additional backlog that only metadata writes may use.
+const METADATA_RESERVE_BYTES: usize = 64 << 20;
 
 /// Upper bound on the size of a fence entry.
 const FENCE_ENTRY_BYTES: usize = 64;
@@ -165,7 +167,9 @@ impl Job {
     }
 }
 
-/// A size-limited FIFO queue of jobs.
+/// A size-limited FIFO queue of jobs, in which metadata writes overtake object commits.
+///
+/// The Raft log is stored as metadata, and elections and lease grants wait for it.
 #[derive(Default)]
 pub(super) struct Queue {
     state: Mutex<QueueState>,
@@ -183,10 +187,12 @@ impl Queue {
     /// Appends a job, or rejects it if the queue is closed or full.
     pub(super) fn push(&self, job: Job) {
         let bytes = job.bytes();
+        let is_urgent = matches!(job, Job::Meta(..));
+        let limit = MAX_QUEUE_BYTES + if is_urgent { METADATA_RESERVE_BYTES } else { 0 };
         let mut state = self.state.lock();
         let rejection = match &state.closed {
             Some(reason) => Some(Error::Offline(Arc::clone(reason))),
-            None if state.bytes > MAX_QUEUE_BYTES => Some(Error::Timeout),
+            None if state.bytes > limit => Some(Error::Timeout),
             None => None,
         };
         if let Some(error) = rejection {
@@ -194,7 +200,14 @@ impl Queue {
             return job.reject(error);
         }
         state.bytes += bytes;
-        state.jobs.push_back((job, bytes));
+        let position = if is_urgent {
+            let jobs = state.jobs.iter();
+            jobs.take_while(|(job, _)| matches!(job, Job::Meta(..)))
+                .count()
+        } else {
+            state.jobs.len()
+        };
+        state.jobs.insert(position, (job, bytes));
         drop(state);
         self.not_empty.notify_one();
     }
@@ -238,5 +251,29 @@ impl Queue {
         state.closed.get_or_insert_with(|| Arc::from(reason));
         drop(state);
         self.not_empty.notify_all();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn metadata_writes_overtake_other_jobs_but_not_each_other() {
+        let queue = Queue::default();
+        for key in ["first", "second"] {
+            (0..MAX_BATCH_JOBS).for_each(|_| queue.push(Job::Prune(Vec::new())));
+            let write = MetaWrite {
+                key: key.into(),
+                value: None,
+            };
+            queue.push(Job::Meta(vec![write], oneshot::channel().0));
+        }
+        let mut batch = Vec::new();
+        queue.take_batch(&mut batch, u64::MAX);
+        let [Job::Meta(first, _), Job::Meta(second, _), ..] = &batch[..] else {
+            panic!("metadata writes wait behind other jobs");
+        };
+        assert_eq!([&first[0].key, &second[0].key], ["first", "second"]);
     }
 }
