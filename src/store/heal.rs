@@ -568,7 +568,11 @@ impl HealTarget<'_> {
                 targets: stale,
             } => {
                 repair.stale = stale.intersection(targets);
-                if self.mode == HealMode::Repair && !repair.stale.is_empty() {
+                // Reading the sources is wasted if the stale drives are full.
+                let writable = repair
+                    .stale
+                    .intersection(self.set.writable_drives(header.kind));
+                if self.mode == HealMode::Repair && !writable.is_empty() {
                     // A drive does not let a new record reference a file whose record is gone, so
                     // stale drives get new files.
                     let drive_indices = (sources.without(stale), repair.stale);

@@ -49,6 +49,11 @@ impl HealTarget<'_> {
             let is_presumed = history.presumed.contains(&header);
             let repair = self.repair_record(round, version, is_presumed).await?;
             report.add(&repair);
+            if repair.repaired == 0 && repair.is_readable() && !is_presumed {
+                let key = &self.key_ref;
+                self.set
+                    .track_unrepaired(&key.record_key, key.slot, &header, repair.stale);
+            }
             report.versions += 1;
             report.healthy += u64::from(repair.healthy && !is_presumed);
             let is_readable = repair.is_readable() && !is_presumed;

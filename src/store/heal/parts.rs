@@ -80,7 +80,9 @@ impl HealTarget<'_> {
                 } => {
                     let stale = stale.intersection(targets);
                     repair.stale = repair.stale.union(stale);
-                    if self.mode == HealMode::DryRun {
+                    let writable = stale.intersection(set.writable_drives(version.header.kind));
+                    if self.mode == HealMode::DryRun || writable.is_empty() {
+                        incomplete = incomplete.union(stale);
                         continue;
                     }
                     let budget = Some(&set.repair_budget);

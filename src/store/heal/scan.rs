@@ -551,10 +551,11 @@ impl HealScan {
         let Some((record_key, slot)) = parsed else {
             return (None, Err(Error::Damaged));
         };
-        (
-            Some(*slot),
-            heal(set, record_key, *slot, self.depth, HealMode::Repair).await,
-        )
+        let healing = heal(set, record_key, *slot, self.depth, HealMode::Repair);
+        let tracked = set
+            .under_replicated
+            .track_heal((record_key, set.len()), healing);
+        (Some(*slot), tracked.await)
     }
 
     fn parse_key(&self, record_key: &[u8]) -> Option<ParsedKey> {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::RecordKey;
+use drive::{RecordKey, Status};
 use parking_lot::Mutex;
 use quorum::DriveMask;
 use tokio::time::Instant;
@@ -95,6 +95,10 @@ impl UnderReplicated {
         Some((record_key, slot))
     }
 
+    pub(crate) fn clear(&self) {
+        *self.0.lock() = Inner::default();
+    }
+
     pub(crate) fn any_urgent(&self) -> bool {
         !self.0.lock().urgent.is_empty()
     }
@@ -156,6 +160,59 @@ impl ErasureSet {
             };
             self.under_replicated.insert(record_key, state);
         }
+    }
+
+    /// Tracks a version whose shards heal could not write to the `stale` drives, unless its key is
+    /// tracked already. This restores the list after a restart or a lease change.
+    pub(crate) fn track_unrepaired(
+        &self,
+        record_key: &Arc<RecordKey>,
+        slot: Slot,
+        header: &RecordHeader,
+        stale: DriveMask,
+    ) {
+        let missing = stale.intersection(self.counted_drives());
+        if header.kind == RecordKind::Object
+            && !missing.is_empty()
+            && !self
+                .under_replicated
+                .0
+                .lock()
+                .entries
+                .contains_key(record_key)
+        {
+            let state = ReplicationState {
+                slot,
+                drives: DriveMask::all(self.len()).without(missing),
+                needed: header.geometry.data(),
+                generation: 0,
+                failing_since: None,
+            };
+            self.under_replicated.insert(record_key, state);
+        }
+    }
+
+    /// Returns the drives that are expected to hold a shard of every version.
+    fn counted_drives(&self) -> DriveMask {
+        let drives = self.drives.iter().enumerate();
+        let counted = drives.filter(|(_, drive)| {
+            !matches!(drive.status(), Status::Offline(_) | Status::Rebuilding)
+        });
+        counted.map(|(drive_index, _)| drive_index).collect()
+    }
+
+    /// Returns how many fewer drive failures the weakest tracked version in this process's slots
+    /// tolerates than a complete version of the standard class.
+    pub(crate) fn missing_shards(&self) -> usize {
+        let (counted, standard) = (self.counted_drives(), self.classes.read().standard.data());
+        let states = Vec::from_iter(self.under_replicated.0.lock().entries.values().copied());
+        let missing = |state: &ReplicationState| {
+            (counted.without(state.drives).len() + state.needed).saturating_sub(standard)
+        };
+        let held = states
+            .iter()
+            .filter(|state| self.leaseholder.holds(state.slot));
+        held.map(missing).max().unwrap_or(0)
     }
 
     /// Prioritizes the keys that match `predicate` and that heal can improve now. Returns whether

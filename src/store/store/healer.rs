@@ -341,6 +341,25 @@ impl<'a> Healer<'a> {
         self.depends_on_drives(|_, _| true)
     }
 
+    /// Returns for each set how many fewer drive failures its weakest version tolerates than a
+    /// complete one, as far as this process's writes and heal scans have shown.
+    pub fn missing_shards(self) -> Vec<usize> {
+        self.store
+            .sets
+            .iter()
+            .map(|set| set.missing_shards())
+            .collect()
+    }
+
+    /// Stops tracking under-replicated versions, once a scan has found all keys healthy. Other
+    /// leaseholders may have healed some of them.
+    pub fn clear_under_replicated(self) {
+        self.store
+            .sets
+            .iter()
+            .for_each(|set| set.under_replicated.clear());
+    }
+
     /// Loads the unhealed keys that an earlier process saved, and returns the checkpoint for
     /// [`Self::save_unhealed`].
     ///
