@@ -14,6 +14,8 @@ x-node: &node
   build: .
   # All nodes use the same command; each identifies itself by its address.
   command: server --console-address :9001 https://node{1...4}:9000/data{1...4}
+  # A node exits after an internal error.
+  restart: on-failure
   # A stopping node finishes its requests first.
   stop_grace_period: 90s
   environment:

@@ -28,6 +28,11 @@ groups:
     for: 1m
     labels: {severity: critical}
     annotations: {summary: "{{ $labels.server }} may be missing changes to users, policies and buckets"}
+  - alert: SarsenSelfCheckFailing
+    expr: sarsen_self_check_failed{job="sarsen-cluster"} == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.server }} fails its {{ $labels.check }} check"}
   - alert: SarsenClusterStateNearLimit
     expr: sarsen_cluster_state_limit_used > 0.8 * sarsen_cluster_state_limit
     for: 15m

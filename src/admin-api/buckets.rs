@@ -278,12 +278,11 @@ async fn ensure_bucket(name: &str, ctx: &AdminContext) -> Result<BucketId, S3Err
         return Ok(bucket.id());
     }
     check_not_denied(Action::CreateBucket, name, ctx)?;
-    let (name, created_ms) = (name.to_owned(), ctx.now.as_millis());
-    let command = Command::CreateBucket { name, created_ms };
     let principal = ctx.requester.principal(&ctx.state);
-    let created = ctx.cluster_state.propose_as(principal, command).await;
-    let entry = created.map_err(|error| map_propose_error(&error))?;
-    Ok(BucketId::from_u64(entry.as_u64()))
+    let created = ctx
+        .cluster_state
+        .create_bucket(principal, name.to_owned(), false);
+    created.await.map_err(|error| map_propose_error(&error))
 }
 
 /// Fails if the caller is explicitly denied the action that an imported setting stands for.

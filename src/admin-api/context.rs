@@ -221,9 +221,10 @@ impl AdminContext {
         work: impl FnOnce() -> Option<T> + Send + 'static,
     ) -> Option<T> {
         let permits = self.permits.upgrade();
+        let span = tracing::Span::current();
         let task = spawn_blocking(move || {
             let _permits = permits;
-            work()
+            span.in_scope(work)
         });
         task.await.ok().flatten()
     }

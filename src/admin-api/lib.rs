@@ -19,7 +19,6 @@
 
 mod archive;
 mod buckets;
-mod clock;
 mod cluster;
 mod config;
 mod context;

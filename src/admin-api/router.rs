@@ -32,7 +32,6 @@ use types::Timestamp;
 use self::cluster_op::ClusterOp;
 use self::op::{BODY_MAX, Op};
 use self::self_service::SelfServiceLimiter;
-use crate::clock::now;
 use crate::cluster::{node_ca, update};
 use crate::context::delegation::CredentialLimits;
 use crate::context::{self, AdminContext, ConcurrencyPermits};
@@ -144,7 +143,7 @@ impl AdminHandler {
             .filter(|path| path.starts_with("kms/v1/"));
         let path = path.strip_prefix(API_PREFIX).or(kms_path);
         let path = path.ok_or(ErrorCode::XMinioAdminVersionMismatch)?;
-        let now = now();
+        let now = self.cluster_state.now();
         let identified = self.authenticate(parts, now).await?;
         let op = Op::parse(&parts.method, path, query)?;
         let op = op.ok_or_else(|| unknown_route_error(path))?;

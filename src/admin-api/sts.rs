@@ -29,7 +29,6 @@ use tracing::Instrument;
 use types::Timestamp;
 
 use self::request::{AuthMethod, StsRequest};
-use crate::clock::now;
 use crate::providers::{IdentityProviders, certificate, oidc};
 use crate::request::read_body;
 use crate::response::{AdminResponse, map_propose_error};
@@ -132,7 +131,7 @@ impl StsHandler {
         id: &str,
         served: &mut RequestInfo,
     ) -> Result<String, S3Error> {
-        let (body, now) = (read_body(body, FORM_MAX).await?, now());
+        let (body, now) = (read_body(body, FORM_MAX).await?, self.cluster_state.now());
         let text = str::from_utf8(&body).map_err(|_| ErrorCode::InvalidParameterValue)?;
         let query = parts.uri.query().unwrap_or_default();
         let form = Query::parse(&format!("{query}&{text}"))?;

@@ -288,7 +288,7 @@ impl State {
 
     pub(crate) fn create_bucket(
         &mut self,
-        epoch: Epoch,
+        id: u64,
         name: &str,
         created_ms: u64,
     ) -> Result<(), CommandError> {
@@ -296,7 +296,7 @@ impl State {
             return Err(CommandError::BucketExists);
         }
         let bucket = Bucket {
-            id: epoch.as_u64(),
+            id,
             created_ms,
             versioning: Versioning::Off,
             object_lock: None,

@@ -4,22 +4,17 @@
 //! that cannot be serialised, and decoders return `None` for an invalid message.
 
 use bytes::Bytes;
-use openraft::error::{InstallSnapshotError, SnapshotMismatch};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::{Entry, LeaderId, LogId, Vote};
+use openraft::raft::{AppendEntriesRequest, AppendError, ConflictHint, VoteRequest, VoteResponse};
 use proto::raft::append_entries_response::Kind as AppendResult;
-use proto::raft::install_snapshot_response::Kind as SnapshotResult;
 use proto::raft::{self as pb, Request, Response};
 use proto::{Convert, Empty, convert_enum};
 use serde::Serialize;
 
 use crate::dedup::ApplyResult;
 use crate::degraded::ImageKind;
-use crate::raft::TypeConfig;
-use crate::transport::{RaftRequest, RaftResponse};
+use crate::member::MemberId;
+use crate::raft::{Entry, LeaderId, LogId, Vote, log_id};
+use crate::transport::{PeerRaftStatus, RaftRequest, RaftResponse, SnapshotChunk};
 
 convert_enum!(ImageKind => pb::ImageKind { Snapshot, WholeLog });
 
@@ -29,26 +24,38 @@ impl RaftRequest {
         let generation = 0;
         let proxy = matches!(self, Self::ProxyPropose(_) | Self::ProxyBarrier);
         Ok(match self {
-            Self::Append(request) => Request::AppendEntries(pb::AppendEntriesRequest {
+            Self::Append(to, request) => Request::AppendEntries(pb::AppendEntriesRequest {
+                recipient: to.0,
                 generation,
                 vote: Some(encode_vote(request.vote)),
                 prev_log_id: request.prev_log_id.map(encode_log_id),
                 entries: encode_entries(&request.entries)?,
                 leader_commit: request.leader_commit.map(encode_log_id),
             }),
-            Self::Vote(request) => Request::RequestVote(pb::VoteRequest {
-                generation,
-                vote: Some(encode_vote(request.vote)),
-                last_log_id: request.last_log_id.map(encode_log_id),
-            }),
-            Self::Snapshot(chunk) => Request::InstallSnapshot(pb::InstallSnapshotRequest {
+            Self::Vote(to, request) | Self::PreVote(to, request) => {
+                Request::RequestVote(pb::VoteRequest {
+                    recipient: to.0,
+                    pre_vote: matches!(self, Self::PreVote(..)),
+                    generation,
+                    vote: Some(encode_vote(request.vote)),
+                    last_log_id: request.last_log_id.map(encode_log_id),
+                })
+            }
+            Self::Snapshot(to, chunk) => Request::InstallSnapshot(pb::InstallSnapshotRequest {
+                recipient: to.0,
                 generation,
                 vote: Some(encode_vote(chunk.vote)),
                 meta: encode_json(&chunk.meta)?,
-                offset: chunk.offset,
-                data: Bytes::copy_from_slice(&chunk.data),
-                done: chunk.done,
+                checksum: chunk.checksum.clone(),
+                offset: chunk.offset.to_proto(),
+                data: chunk.data.clone(),
+                done: chunk.is_last,
             }),
+            &Self::Probe(process) => pb::ProbeRequest {
+                generation,
+                process,
+            }
+            .into(),
             Self::Propose(command) | Self::ProxyPropose(command) => {
                 Request::Propose(pb::ProposeRequest {
                     generation,
@@ -70,23 +77,39 @@ impl RaftRequest {
 
     pub(crate) fn decode(request: Request) -> Option<Self> {
         Some(match request {
-            Request::AppendEntries(request) => Self::Append(AppendEntriesRequest {
-                vote: decode_vote(request.vote?),
-                prev_log_id: request.prev_log_id.map(decode_log_id),
-                entries: decode_entries(&request.entries)?,
-                leader_commit: request.leader_commit.map(decode_log_id),
-            }),
-            Request::RequestVote(request) => Self::Vote(VoteRequest {
-                vote: decode_vote(request.vote?),
-                last_log_id: request.last_log_id.map(decode_log_id),
-            }),
-            Request::InstallSnapshot(chunk) => Self::Snapshot(InstallSnapshotRequest {
-                vote: decode_vote(chunk.vote?),
-                meta: serde_json::from_slice(&chunk.meta).ok()?,
-                offset: chunk.offset,
-                data: chunk.data.into(),
-                done: chunk.done,
-            }),
+            Request::AppendEntries(request) => Self::Append(
+                MemberId(request.recipient),
+                AppendEntriesRequest {
+                    vote: decode_vote(request.vote?),
+                    prev_log_id: request.prev_log_id.map(decode_log_id),
+                    entries: decode_entries(&request.entries)?,
+                    leader_commit: request.leader_commit.map(decode_log_id),
+                },
+            ),
+            Request::RequestVote(request) => {
+                let variant = if request.pre_vote {
+                    Self::PreVote
+                } else {
+                    Self::Vote
+                };
+                let last = request.last_log_id.map(decode_log_id);
+                variant(
+                    MemberId(request.recipient),
+                    VoteRequest::new(decode_vote(request.vote?), last),
+                )
+            }
+            Request::InstallSnapshot(chunk) => Self::Snapshot(
+                MemberId(chunk.recipient),
+                SnapshotChunk {
+                    vote: decode_vote(chunk.vote?),
+                    meta: serde_json::from_slice(&chunk.meta).ok()?,
+                    checksum: chunk.checksum,
+                    offset: chunk.offset.try_into().ok()?,
+                    data: chunk.data,
+                    is_last: chunk.done,
+                },
+            ),
+            Request::Probe(request) => Self::Probe(request.process),
             Request::Propose(request) => {
                 let command = serde_json::from_slice(&request.command).ok()?;
                 match request.proxy {
@@ -112,13 +135,17 @@ impl RaftResponse {
         Ok(match self {
             Self::Append(response) => Response::AppendEntries(pb::AppendEntriesResponse {
                 kind: Some(match response {
-                    AppendEntriesResponse::Success => AppendResult::Success(Empty {}),
-                    AppendEntriesResponse::PartialSuccess(matched) => {
-                        let matched = matched.map(encode_log_id);
-                        AppendResult::PartialSuccess(pb::PartialSuccess { matched })
+                    Ok(matched) => AppendResult::Accepted(pb::Accepted {
+                        matched: matched.map(encode_log_id),
+                    }),
+                    Err(AppendError::Conflict { log_id, hint }) => {
+                        let hint = hint.into_iter().flat_map(|hint| hint.log_ids);
+                        AppendResult::Conflict(pb::Conflict {
+                            missing: Some(encode_log_id(log_id)),
+                            hint: hint.map(encode_log_id).collect(),
+                        })
                     }
-                    AppendEntriesResponse::Conflict => AppendResult::Conflict(Empty {}),
-                    AppendEntriesResponse::HigherVote(vote) => {
+                    Err(AppendError::HigherVote(vote)) => {
                         AppendResult::HigherVote(encode_vote(vote))
                     }
                 }),
@@ -128,8 +155,9 @@ impl RaftResponse {
                 granted: response.vote_granted,
                 last_log_id: response.last_log_id.map(encode_log_id),
             }),
-            Self::Snapshot(result) => Response::InstallSnapshot(pb::InstallSnapshotResponse {
-                kind: Some(encode_snapshot_result(result)),
+            Self::Probe(response) => Response::Probe(response),
+            Self::Snapshot(vote) => Response::InstallSnapshot(pb::InstallSnapshotResponse {
+                vote: Some(encode_vote(vote)),
             }),
             Self::Propose(applied) => Response::Propose(pb::ProposeResponse {
                 index: applied.index,
@@ -141,24 +169,19 @@ impl RaftResponse {
             }),
             Self::WaitApplied => Response::WaitApplied(Empty {}),
             Self::Image(chunk) => Response::FetchImage(chunk),
-            Self::Status {
-                bootstrapped,
-                can_vote,
-                has_log,
-                generation,
-                last,
-                vote,
-                voters,
-            } => {
-                let voters = voters.into_iter().map(Vec::from_iter);
+            Self::Status(status) => {
+                let voters = status.voters.iter().map(|set| pb::VoterSet {
+                    members: set.iter().map(|member| member.0).collect(),
+                });
                 Response::GetStatus(pb::StatusResponse {
-                    bootstrapped,
-                    can_vote,
-                    has_log,
-                    generation: generation.into(),
-                    last_log_id: last.map(encode_log_id),
-                    vote: vote.map(encode_vote),
-                    voters: voters.map(|nodes| pb::VoterSet { nodes }).collect(),
+                    member: status.member.0,
+                    bootstrapped: status.bootstrapped,
+                    can_vote: status.can_vote,
+                    has_log: status.has_log,
+                    generation: status.generation.into(),
+                    last_log_id: status.last.map(encode_log_id),
+                    vote: status.vote.map(encode_vote),
+                    voters: voters.collect(),
                 })
             }
         })
@@ -167,30 +190,22 @@ impl RaftResponse {
     pub(crate) fn decode(response: Response) -> Option<Self> {
         Some(match response {
             Response::AppendEntries(response) => Self::Append(match response.kind? {
-                AppendResult::Success(_) => AppendEntriesResponse::Success,
-                AppendResult::PartialSuccess(partial) => {
-                    AppendEntriesResponse::PartialSuccess(partial.matched.map(decode_log_id))
-                }
-                AppendResult::Conflict(_) => AppendEntriesResponse::Conflict,
-                AppendResult::HigherVote(vote) => {
-                    AppendEntriesResponse::HigherVote(decode_vote(vote))
-                }
+                AppendResult::Accepted(accepted) => Ok(accepted.matched.map(decode_log_id)),
+                AppendResult::Conflict(conflict) => Err(AppendError::Conflict {
+                    log_id: decode_log_id(conflict.missing?),
+                    hint: Some(ConflictHint::new(
+                        conflict.hint.into_iter().map(decode_log_id).collect(),
+                    )),
+                }),
+                AppendResult::HigherVote(vote) => Err(AppendError::HigherVote(decode_vote(vote))),
             }),
             Response::RequestVote(response) => Self::Vote(VoteResponse {
                 vote: decode_vote(response.vote?),
                 vote_granted: response.granted,
                 last_log_id: response.last_log_id.map(decode_log_id),
             }),
-            Response::InstallSnapshot(response) => Self::Snapshot(match response.kind? {
-                SnapshotResult::Vote(vote) => Ok(InstallSnapshotResponse {
-                    vote: decode_vote(vote),
-                }),
-                SnapshotResult::Mismatch(mismatch) => {
-                    let expect = (mismatch.expected_id, mismatch.expected_offset).into();
-                    let got = (mismatch.received_id, mismatch.received_offset).into();
-                    Err(SnapshotMismatch { expect, got }.into())
-                }
-            }),
+            Response::InstallSnapshot(response) => Self::Snapshot(decode_vote(response.vote?)),
+            Response::Probe(response) => Self::Probe(response),
             Response::Propose(response) => Self::Propose(ApplyResult {
                 index: response.index,
                 outcome: serde_json::from_slice(&response.outcome).ok()?,
@@ -203,33 +218,20 @@ impl RaftResponse {
             Response::FetchImage(chunk) => Self::Image(chunk),
             Response::GetStatus(status) => {
                 let voters = status.voters.into_iter();
-                Self::Status {
+                Self::Status(PeerRaftStatus {
+                    member: MemberId(status.member),
                     bootstrapped: status.bootstrapped,
                     can_vote: status.can_vote,
                     has_log: status.has_log,
                     generation: status.generation.try_into().ok()?,
                     last: status.last_log_id.map(decode_log_id),
                     vote: status.vote.map(decode_vote),
-                    voters: voters.map(|set| set.nodes.into_iter().collect()).collect(),
-                }
+                    voters: voters
+                        .map(|set| set.members.into_iter().map(MemberId).collect())
+                        .collect(),
+                })
             }
         })
-    }
-}
-
-fn encode_snapshot_result(
-    result: Result<InstallSnapshotResponse<u64>, InstallSnapshotError>,
-) -> SnapshotResult {
-    match result {
-        Ok(response) => SnapshotResult::Vote(encode_vote(response.vote)),
-        Err(InstallSnapshotError::SnapshotMismatch(SnapshotMismatch { expect, got })) => {
-            SnapshotResult::Mismatch(pb::SnapshotMismatch {
-                expected_id: expect.id,
-                expected_offset: expect.offset,
-                received_id: got.id,
-                received_offset: got.offset,
-            })
-        }
     }
 }
 
@@ -237,39 +239,42 @@ fn encode_json(value: &impl Serialize) -> serde_json::Result<Bytes> {
     serde_json::to_vec(value).map(Bytes::from)
 }
 
-fn encode_entries(entries: &[Entry<TypeConfig>]) -> serde_json::Result<Vec<Bytes>> {
+fn encode_entries(entries: &[Entry]) -> serde_json::Result<Vec<Bytes>> {
     entries.iter().map(encode_json).collect()
 }
 
 /// Decodes the log entries of any message from another node.
-fn decode_entries(entries: &[Bytes]) -> Option<Vec<Entry<TypeConfig>>> {
+fn decode_entries(entries: &[Bytes]) -> Option<Vec<Entry>> {
     let decode = |json: &Bytes| serde_json::from_slice(json).ok();
     entries.iter().map(decode).collect()
 }
 
-fn encode_vote(vote: Vote<u64>) -> pb::Vote {
+fn encode_vote(vote: Vote) -> pb::Vote {
     pb::Vote {
         term: vote.leader_id.term,
-        node: vote.leader_id.node_id,
+        member: vote.leader_id.node_id.0,
         committed: vote.committed,
     }
 }
 
-fn decode_vote(vote: pb::Vote) -> Vote<u64> {
+fn decode_vote(vote: pb::Vote) -> Vote {
     Vote {
-        leader_id: LeaderId::new(vote.term, vote.node),
+        leader_id: LeaderId {
+            term: vote.term,
+            node_id: MemberId(vote.member),
+        },
         committed: vote.committed,
     }
 }
 
-fn encode_log_id(id: LogId<u64>) -> pb::LogId {
+fn encode_log_id(id: LogId) -> pb::LogId {
     pb::LogId {
         term: id.leader_id.term,
-        node: id.leader_id.node_id,
+        member: id.leader_id.node_id.0,
         index: id.index,
     }
 }
 
-fn decode_log_id(id: pb::LogId) -> LogId<u64> {
-    LogId::new(LeaderId::new(id.term, id.node), id.index)
+fn decode_log_id(id: pb::LogId) -> LogId {
+    log_id(id.term, id.member, id.index)
 }

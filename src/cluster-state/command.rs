@@ -107,6 +107,18 @@ pub enum Command {
         /// The creation time in Unix milliseconds.
         created_ms: u64,
     },
+    /// Creates a bucket with a random ID. The two commands above use the entry's epoch, which two
+    /// diverged copies of the cluster state would give to different buckets.
+    CreateBucketWithId {
+        /// The bucket's name.
+        name: String,
+        /// The bucket's ID.
+        id: u64,
+        /// The creation time in Unix milliseconds.
+        created_ms: u64,
+        /// Whether to enable versioning and object lock.
+        object_lock: bool,
+    },
     /// Closes a bucket to new writes, so that it can be checked for emptiness and deleted.
     BeginDeleteBucket {
         /// The bucket's name.
@@ -266,6 +278,7 @@ impl Command {
             | Self::PresentRoot { .. }
             | Self::CreateBucket { .. }
             | Self::CreateBucketWithLock { .. }
+            | Self::CreateBucketWithId { .. }
             | Self::BeginDeleteBucket { .. }
             | Self::EndDeleteBucket { .. }
             | Self::SetVersioning { .. }
@@ -290,6 +303,7 @@ impl Command {
         match self {
             Self::CreateBucket { name, .. }
             | Self::CreateBucketWithLock { name, .. }
+            | Self::CreateBucketWithId { name, .. }
             | Self::SetVersioning { name, .. }
             | Self::SetBucketTags { name, .. }
             | Self::SetBucketPolicy { name, .. }

@@ -2,15 +2,14 @@
 //!
 //! A *detached* node takes no part in Raft and writes no cluster state to its drives. It follows
 //! the leader through its peers. If no leader can be elected without the detached nodes, every
-//! node becomes *read-only* and serves the state of the most recent log. Both modes last until
-//! the process restarts.
+//! node becomes *read-only* and serves the state of the most recent log. So does one of two nodes
+//! that starts alone. Both modes last until the process restarts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use openraft::LogId;
 use parking_lot::Mutex;
 use proto::raft::FetchImageResponse;
 use tokio::task::spawn_blocking;
@@ -18,13 +17,14 @@ use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
 use crate::handle::{ClusterState, ClusterStateConfig};
+use crate::member::{MemberId, VoterSets, is_quorum};
 use crate::mirror::{Mirror, Records, read_only_records};
-use crate::raft::{decoded_len, needs_join, open};
+use crate::raft::{Installation, LogId, decoded_len, open};
 use crate::record_cipher::StateCipher;
-use crate::recovery::{PeerRaftStatus, query_raft_status};
+use crate::recovery::{query_raft_status, status_of};
 use crate::snapshot::{EncodedSnapshot, decode, json_len, offload};
 use crate::state::State;
-use crate::transport::{RaftRequest, RaftResponse};
+use crate::transport::{PeerRaftStatus, RaftRequest, RaftResponse};
 use crate::view::StateImage;
 
 /// Bytes of an image per response.
@@ -37,10 +37,12 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct DetachedState {
     /// The result of applying the local log, unless the offline drives may hold more of it.
     pub(crate) image: Option<StateImage>,
+    /// The member to which that log belongs.
+    pub(crate) member: Option<MemberId>,
     /// The leader, as last reported by the peers.
     pub(crate) leader: Mutex<Option<u64>>,
     /// The voters, as last reported by the peers.
-    pub(crate) voters: Mutex<BTreeSet<u64>>,
+    pub(crate) voters: Mutex<VoterSets>,
 }
 
 /// Selects the image that a peer returns.
@@ -58,25 +60,31 @@ enum Quorum {
     /// They can elect a leader.
     Write,
     /// They cannot, but the log of `node` holds every committed entry.
-    Read { node: u64, last: LogId<u64> },
+    Read { node: u64, last: LogId },
     /// Committed entries may exist only on unreachable nodes.
     None,
 }
 
 /// Applies Raft's election rule: the most recent log of a majority holds every committed entry.
-fn classify(nodes: &BTreeMap<u64, PeerRaftStatus>) -> Quorum {
+///
+/// So does the log of either of two voters, because each commit needs both.
+fn classify(nodes: &BTreeMap<u64, PeerRaftStatus>, local: MemberId) -> Quorum {
     let logs = nodes.iter().filter(|(_, status)| status.has_log);
     let Some((&node, newest)) = logs.max_by_key(|(_, status)| status.last) else {
         return Quorum::None;
     };
     let is_majority = |qualifies: fn(&PeerRaftStatus) -> bool| {
-        let qualifies = |voter: &&u64| nodes.get(voter).is_some_and(qualifies);
-        let mut configs = newest.voters.iter();
-        configs.all(|voters| 2 * voters.iter().filter(qualifies).count() > voters.len())
+        is_quorum(&newest.voters, |voter| {
+            status_of(nodes, voter).is_some_and(qualifies)
+        })
     };
+    let is_one_of_two = matches!(&newest.voters[..], [voters] if voters.len() == 2 && voters.contains(&local))
+        && status_of(nodes, local).is_some_and(|status| status.has_log);
     match newest.last.filter(|_| !newest.voters.is_empty()) {
         Some(_) if is_majority(|status| status.can_vote) => Quorum::Write,
-        Some(last) if is_majority(|status| status.has_log) => Quorum::Read { node, last },
+        Some(last) if is_one_of_two || is_majority(|status| status.has_log) => {
+            Quorum::Read { node, last }
+        }
         _ => Quorum::None,
     }
 }
@@ -84,15 +92,20 @@ fn classify(nodes: &BTreeMap<u64, PeerRaftStatus>) -> Quorum {
 async fn read_local_image(
     config: &ClusterStateConfig,
     cipher: &StateCipher,
-) -> Result<StateImage, Error> {
-    let records = read_only_records(&config.drives, cipher).await?;
-    if config.has_removed_drives || needs_join(&records) {
+) -> Result<(StateImage, MemberId), Error> {
+    let records =
+        read_only_records(&config.drives, cipher, config.recorded_position().sequence).await?;
+    let installation = Installation::read(&records)?;
+    if config.has_removed_drives || installation.is_rejoining || !installation.has_log {
         return Err(Error::TooFewDrives);
     }
+    let member = installation
+        .member(config.node)
+        .ok_or(Error::TooFewDrives)?;
     let mirror = Mirror::without_drives(cipher.clone());
     offload(decoded_len(&mirror, &records), move || {
         let (log, machine) = open(mirror, &records)?;
-        Ok(machine.preview(&log))
+        Ok((machine.preview(&log), member))
     })
     .await
 }
@@ -108,13 +121,14 @@ impl ClusterState {
     ) -> BoxFuture<'static, Result<Arc<Self>, Error>> {
         Box::pin(async move {
             let cipher = StateCipher::new(&config.secret);
-            let image = match read_local_image(&config, &cipher).await {
+            let (image, member) = match read_local_image(&config, &cipher).await {
                 Err(error @ Error::TooNew(_)) => return Err(error),
                 Err(error) if config.nodes.len() <= 1 => return Err(error),
-                image => image.ok(),
+                local => local.ok().unzip(),
             };
             let detached = DetachedState {
                 image,
+                member,
                 leader: Mutex::default(),
                 voters: Mutex::default(),
             };
@@ -152,7 +166,7 @@ impl ClusterState {
     /// leader for lack of drives. Returns whether it did.
     pub fn try_read_only(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let Quorum::Read { node, last } = classify(&self.survey().await) else {
+            let Quorum::Read { node, last } = classify(&self.survey().await, self.member) else {
                 return false;
             };
             let image = match node == self.node {
@@ -177,7 +191,7 @@ impl ClusterState {
             let Some(served) = self.read_only_at.get() else {
                 return false;
             };
-            match classify(&self.survey().await) {
+            match classify(&self.survey().await, self.member) {
                 Quorum::Read { last, .. } => last > *served,
                 Quorum::Write => true,
                 Quorum::None => false,
@@ -185,10 +199,26 @@ impl ClusterState {
         })
     }
 
+    /// Whether so many voters have lost their Raft records that only a forced recovery, or the
+    /// return of their drives, can restore the quorum. Nodes that do not respond count as intact.
+    pub fn needs_recovery(&self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let nodes = self.survey().await;
+            let may_vote = |voter: MemberId| {
+                let status = nodes.get(&voter.node());
+                status.is_none_or(|status| status.member == voter || !status.has_log)
+            };
+            let newest = nodes.values().max_by_key(|status| status.last);
+            newest.is_some_and(|status| {
+                !status.voters.is_empty() && !is_quorum(&status.voters, may_vote)
+            })
+        })
+    }
+
     /// The barrier of a read-only node: checks that a majority has no later entry.
     pub(crate) async fn confirm_unchanged(&self) -> Result<(), Error> {
         let now = Instant::now();
-        match classify(&self.survey().await) {
+        match classify(&self.survey().await, self.member) {
             Quorum::Read { last, .. } if Some(&last) <= self.read_only_at.get() => {
                 *self.last_synced_at.lock() = now;
                 Ok(())
@@ -198,15 +228,16 @@ impl ClusterState {
     }
 
     /// Collects the Raft status of this node and of every peer that responds.
-    async fn survey(&self) -> BTreeMap<u64, PeerRaftStatus> {
+    pub(crate) async fn survey(&self) -> BTreeMap<u64, PeerRaftStatus> {
         let mut peers: Vec<u64> = self.nodes.keys().copied().collect();
         peers.retain(|node| *node != self.node);
-        let mut nodes =
-            query_raft_status(Arc::clone(&self.raw_transport), &peers, SURVEY_TIMEOUT).await;
-        nodes.extend(
-            PeerRaftStatus::from_response(self.node, self.status_response())
-                .map(|own| (self.node, own)),
-        );
+        let mut nodes = query_raft_status(
+            Arc::clone(&self.raw_transport),
+            &peers,
+            self.scaled(SURVEY_TIMEOUT),
+        )
+        .await;
+        nodes.insert(self.node, self.status());
         nodes
     }
 
@@ -248,7 +279,7 @@ impl ClusterState {
         let stored = stored.ok_or(Error::Rejected("this node has no snapshot"))?;
         let rest = stored.image.get(offset..).unwrap_or_default();
         Ok(FetchImageResponse {
-            id: stored.meta.snapshot_id,
+            id: stored.checksum,
             index: stored.meta.last_log_id.map_or(0, |last| last.index),
             data: rest[..rest.len().min(CHUNK_LEN)].to_vec().into(),
         })
@@ -288,13 +319,13 @@ pub(crate) async fn follow_peers(cluster_state: Weak<ClusterState>) {
         let nodes = cluster_state.survey().await;
         let newest = nodes
             .iter()
-            .max_by_key(|(_, it)| (it.last, it.is_leader, it.can_vote));
+            .max_by_key(|(_, it)| (it.last, it.is_leader(), it.can_vote));
         if let Some(((&node, status), detached)) = newest.zip(cluster_state.detached.as_ref()) {
-            let leaders = nodes.iter().filter(|(_, it)| it.is_leader);
+            let leaders = nodes.iter().filter(|(_, it)| it.is_leader());
             *detached.leader.lock() = leaders.max_by_key(|(_, it)| it.last).map(|(id, _)| *id);
-            *detached.voters.lock() = status.voters.iter().flatten().copied().collect();
+            detached.voters.lock().clone_from(&status.voters);
             if !is_current
-                && classify(&nodes) == Quorum::Write
+                && classify(&nodes, cluster_state.member) == Quorum::Write
                 && let Some(image) = cluster_state.fetch_image(node, ImageKind::Snapshot).await
             {
                 cluster_state.machine.adopt(image);

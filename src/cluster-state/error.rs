@@ -15,6 +15,13 @@ pub enum Error {
         "pools hold diverged copies of the cluster state, because each was used without the other: see \"Lost pool\" in the manual"
     )]
     Diverged,
+    /// The state directory shows that this node has stored newer records than its drives hold.
+    #[error(
+        "the online drives hold an outdated copy of the cluster state: attach the drives that this \
+         node used last, or give up the later changes with `sarsen cluster-state recover \
+         --accept-stale-drives`"
+    )]
+    Outdated,
     /// Records exist, but none can be decrypted with this secret.
     #[error(
         "failed to decrypt the cluster state: the cluster secret is wrong, or all copies are \
@@ -51,6 +58,10 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn raft(cause: impl std::fmt::Display) -> Self {
+        Self::Raft(cause.to_string())
+    }
+
     pub(crate) fn snapshot(cause: impl std::fmt::Display) -> Self {
         Self::Snapshot(cause.to_string())
     }

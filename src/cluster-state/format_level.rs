@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 
 use drive::{FormatLevel, TooNew};
 use futures_util::future::BoxFuture;
-use openraft::{Entry, EntryPayload};
+use openraft::EntryPayload;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use types::Epoch;
 
@@ -16,7 +16,7 @@ use crate::error::ProposeError;
 use crate::handle::ClusterState;
 use crate::identities::IdentityChange;
 use crate::keys::KeysChange;
-use crate::raft::TypeConfig;
+use crate::raft::Entry;
 use crate::settings::SettingsChange;
 use crate::state::State;
 
@@ -72,6 +72,7 @@ impl Command {
             Self::SetRollouts(_) => FormatLevel::ROLLOUTS,
             Self::SetBucketSetting { setting, .. } => setting.required_level(),
             Self::CreateBucketWithLock { .. } => FormatLevel::OBJECT_LOCK,
+            Self::CreateBucketWithId { .. } => FormatLevel::RANDOM_IDS,
             Self::Pools(
                 PoolChange::Expand { .. }
                 | PoolChange::Drain { .. }
@@ -165,7 +166,7 @@ impl IdentityChange {
 }
 
 /// Fails if this release must neither store nor apply an entry.
-pub(crate) fn check_entry(entry: &Entry<TypeConfig>) -> Result<(), TooNew> {
+pub(crate) fn check_entry(entry: &Entry) -> Result<(), TooNew> {
     match &entry.payload {
         EntryPayload::Normal(command) => command.check_supported(),
         EntryPayload::Blank | EntryPayload::Membership(_) => Ok(()),
@@ -217,7 +218,7 @@ impl ClusterState {
                 return Ok(());
             }
             let (_, members) = self.machine.last_applied();
-            let mut lacking: BTreeSet<u64> = members.nodes().map(|(node, _)| *node).collect();
+            let mut lacking: BTreeSet<u64> = members.nodes().map(|(node, _)| node.node()).collect();
             lacking.extend(self.nodes.keys());
             let supports = |node: &u64| match *node == self.node {
                 true => level <= SUPPORTED_LEVEL,

@@ -8,14 +8,13 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use drive::{Drive, MemoryDrive, MetaWrite};
-use openraft::Entry;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::backup::Backup;
 use crate::dedup::ApplyResult;
-use crate::raft::TypeConfig;
+use crate::raft::Entry;
 use crate::recovery::LocalRaftState;
 use crate::secret::ClusterSecret;
 use crate::view::StateImage;
@@ -66,7 +65,7 @@ fn assert_preserves(decoded: &impl Serialize, golden: &str) {
 #[test]
 fn entries_and_image_decode_without_losing_a_field() {
     for line in ENTRIES.lines() {
-        assert_preserves(&parse::<Entry<TypeConfig>>(line), line);
+        assert_preserves(&parse::<Entry>(line), line);
     }
     assert_preserves(&parse::<StateImage>(IMAGE), IMAGE);
 }
@@ -124,7 +123,7 @@ fn later_commands_replay_on_the_first_image() {
     let mut image: StateImage = parse(IMAGE);
     assert_eq!(entries.lines().count(), outcomes.lines().count());
     for (line, outcome) in entries.lines().zip(outcomes.lines()) {
-        let entry: Entry<TypeConfig> = parse(line);
+        let entry: Entry = parse(line);
         assert_preserves(&entry, line);
         assert_eq!(image.apply(&entry), parse::<ApplyResult>(outcome));
     }
@@ -163,6 +162,19 @@ fn commands_of_level_3_apply_without_losing_a_field() {
     let site = r#"{"cors":[{"id":"a"}],"public_access_block":{"block_public_acls":true},
         "ownership":"BucketOwnerEnforced","versioning_exclusions":{"folders":true}}"#;
     assert_preserves(&state.buckets["site"], site);
+}
+
+#[test]
+fn commands_of_level_5_apply_without_losing_a_field() {
+    let mut state = parse::<StateImage>(IMAGE).state;
+    for (index, line) in (4000..).zip(include_str!("golden/format-6/commands.jsonl").lines()) {
+        let command = parse(line);
+        assert_eq!(state.apply(index, &command), Ok(()));
+        assert_preserves(&command, line);
+    }
+    let bucket = &state.buckets["random"];
+    assert_eq!(bucket.id().as_u64(), 18_000_000_000_000_000_001);
+    assert!(bucket.object_lock.is_some());
 }
 
 #[test]

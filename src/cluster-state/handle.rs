@@ -2,45 +2,52 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Once, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use drive::Drive;
+use drive::{Drive, FormatLevel};
 use futures_util::future::{BoxFuture, join_all};
-use openraft::error::{ClientWriteError, RaftError};
-use openraft::{BasicNode, Config, LogId, Raft, ServerState, SnapshotPolicy};
+use openraft::async_runtime::WatchReceiver;
+use openraft::errors::{ClientWriteError, RaftError};
+use openraft::{
+    BasicNode, Config, Instant as _, RaftMetrics, ReadPolicy, ServerState, SnapshotPolicy,
+};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-use types::{DriveId, Epoch};
+use types::{BucketId, DriveId, Epoch, Timestamp};
 use zeroize::Zeroizing;
 
+use crate::clock::{ClusterTime, WallClock, system_clock};
 use crate::command::Command;
 use crate::command_error::CommandError;
 use crate::dedup::{ApplyResult, Outcome};
 use crate::degraded::{DetachedState, follow_peers};
+use crate::election::{ElectionTimer, LEADER_LEASE, election_loop};
 use crate::error::{Error, ProposeError};
 use crate::limits::{Limits, Principal};
-use crate::mirror::{Mirror, MirrorScan, PeerFallback, Records};
+use crate::links::Links;
+use crate::member::{MemberId, VoterSets};
+use crate::mirror::{
+    Mirror, MirrorScan, PeerFallback, PositionRecorder, PositionStore, RaftPosition, Records,
+};
+use crate::probe::probe_loop;
 use crate::proxy::ProxyState;
 use crate::raft::{
-    LogStore, SnapshotStats, StateMachine, TypeConfig, decoded_len, knows_existing_cluster,
-    needs_join, open,
+    Installation, LogId, LogStore, Raft, SnapshotStats, StateMachine, TypeConfig, decoded_len, open,
 };
 use crate::record_cipher::StateCipher;
+use crate::request_handler::IncomingSnapshot;
 use crate::secret::ClusterSecret;
 use crate::snapshot::{EncodedSnapshot, offload};
 use crate::state::State;
 use crate::transport::{
-    GenerationTransport, NoTransport, RaftClient, RaftClientFactory, RaftRequest, RaftResponse,
-    RaftTransport,
+    MemberNetwork, NoTransport, RaftClient, RaftRequest, RaftResponse, RaftTransport,
 };
 use crate::voters::wait_for_peer_quorum;
 
 /// Default number of log entries between snapshots. A large state is snapshotted less often.
 pub const SNAPSHOT_INTERVAL_ENTRIES: u64 = 1000;
-/// Maximum number of snapshot bytes per message.
-const SNAPSHOT_CHUNK_LEN: u64 = 512 << 10;
 /// Upper bound of the timeout of a snapshot message, which `transport.rs` scales with the snapshot.
 const SNAPSHOT_TIMEOUT_MAX: Duration = Duration::from_secs(3600);
 /// Total time allowed for committing a proposal, including retries.
@@ -58,8 +65,6 @@ const STALLED_AFTER: Duration = Duration::from_secs(10);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before a failed operation is retried.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Time without a quorum acknowledgement after which a leader may have been replaced.
-const LEADER_LEASE: Duration = Duration::from_millis(800);
 
 /// The address and pools of a cluster node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -97,6 +102,10 @@ pub struct ClusterStateConfig {
     pub live_nodes: Arc<dyn Fn() -> Vec<u64> + Send + Sync>,
     /// Number of log entries between snapshots. A large state is snapshotted less often.
     pub snapshot_every: u64,
+    /// This node's own clock, which is one input of [`ClusterTime`].
+    pub wall_clock: WallClock,
+    /// Where the Raft position is recorded. Without it, outdated drives can go undetected.
+    pub position_store: Option<Arc<dyn PositionStore>>,
 }
 
 impl ClusterStateConfig {
@@ -114,7 +123,16 @@ impl ClusterStateConfig {
             transport: Arc::new(NoTransport),
             live_nodes: Arc::new(Vec::new),
             snapshot_every: SNAPSHOT_INTERVAL_ENTRIES,
+            wall_clock: system_clock(),
+            position_store: None,
         }
+    }
+
+    pub(crate) fn recorded_position(&self) -> RaftPosition {
+        self.position_store
+            .as_ref()
+            .map(|store| store.load())
+            .unwrap_or_default()
     }
 
     fn peer_fallback(&self) -> PeerFallback {
@@ -131,10 +149,16 @@ pub struct ClusterState {
     pub(crate) node: u64,
     pub(crate) nodes: BTreeMap<u64, NodeConfig>,
     pub(crate) removed_nodes: BTreeSet<u64>,
-    pub(crate) raft: Raft<TypeConfig>,
+    pub(crate) raft: Raft,
     pub(crate) log: LogStore,
-    /// The last log entry at startup.
-    last_log_id_at_open: Option<LogId<u64>>,
+    pub(crate) member: MemberId,
+    /// A random ID of this process.
+    pub(crate) process: u64,
+    pub(crate) links: Arc<Mutex<Links>>,
+    pub(crate) time: Arc<ClusterTime>,
+    pub(crate) election_timer: Mutex<ElectionTimer>,
+    pub(crate) incoming_snapshot: Mutex<IncomingSnapshot>,
+    position: PositionRecorder,
     pub(crate) machine: StateMachine,
     pub(crate) cipher: StateCipher,
     /// Held while a new session signing key is proposed.
@@ -146,20 +170,17 @@ pub struct ClusterState {
     /// Set if this node takes no part in Raft, which then stays empty and idle.
     pub(crate) detached: Option<DetachedState>,
     /// The last entry of the state that a read-only node serves.
-    pub(crate) read_only_at: OnceLock<LogId<u64>>,
+    pub(crate) read_only_at: OnceLock<LogId>,
     /// The last image of the whole log that a peer requested in order to become read-only.
     pub(crate) encoded_log: Arc<tokio::sync::Mutex<Option<EncodedSnapshot>>>,
     /// Whether Raft is blocked by the installation of the leader's snapshot.
     pub(crate) is_installing: Arc<AtomicBool>,
     pub(crate) live_nodes: Arc<dyn Fn() -> Vec<u64> + Send + Sync>,
     pub(crate) proxy: ProxyState,
-    /// Whether this node may have lost its vote or acknowledged entries. It must not vote until it
-    /// has caught up.
-    pub(crate) is_joining: AtomicBool,
+    /// Whether a recovery has superseded this node's log. It must not vote until it has caught up.
+    pub(crate) is_rejoining: AtomicBool,
     /// Whether this node knows of an existing Raft group, and so must not bootstrap one.
     pub(crate) has_seen_cluster: AtomicBool,
-    /// Limits the warning about an unconfirmed leader to once per process.
-    pub(crate) unconfirmed_leader_warning: Once,
     /// Number of barrier calls so far.
     barriers_requested: AtomicU64,
     /// The value of `barriers_requested` when the last successful barrier started.
@@ -189,8 +210,15 @@ impl ClusterState {
     async fn open_inner(config: ClusterStateConfig) -> Result<Arc<Self>, Error> {
         let cipher = StateCipher::new(&config.secret);
         let (drives, fallback) = (config.drives.clone(), config.peer_fallback());
-        let copies = MirrorScan::read(drives, &config.added_drives, cipher, fallback).await?;
-        if !needs_join(&copies.records_to_discard()) {
+        let recorded = config.recorded_position().sequence;
+        let mut copies =
+            MirrorScan::read(drives, &config.added_drives, cipher, fallback, recorded).await?;
+        // With two nodes, every election involves the other one, which has all committed entries.
+        if config.nodes.len() > 2 {
+            copies.discard_if_unproven();
+        }
+        let discarded = Installation::read(&copies.records_to_discard())?;
+        if discarded.has_log && !discarded.is_rejoining {
             wait_for_peer_quorum(&config).await;
         }
         let (mut mirror, records) = copies.open().await?;
@@ -206,51 +234,43 @@ impl ClusterState {
         detached: Option<DetachedState>,
     ) -> Result<Arc<Self>, Error> {
         let cipher = StateCipher::new(&config.secret);
-        let (single_node, attached) = (config.nodes.len() <= 1, detached.is_none());
-        let is_joining = attached && !single_node && needs_join(&records);
-        let (has_seen_cluster, is_empty) = (knows_existing_cluster(&records), records.is_empty());
-        let len = decoded_len(&mirror, &records);
-        let (mut log, machine) = offload(len, move || open(mirror, &records)).await?;
-        let last_log_id_at_open = log.last();
-        if is_joining && !has_seen_cluster {
-            machine.save_joining(true).await?;
-            log.save_empty_vote().await?;
+        let installation = Installation::read(&records)?;
+        let has_seen_cluster = installation.has_seen_cluster
+            || config.was_bootstrapped
+            || config.has_removed_drives
+            || config.recorded_position().applied_index > 0;
+        let (len, position) = (decoded_len(&mirror, &records), mirror.position.clone());
+        let (log, machine) = offload(len, move || open(mirror, &records)).await?;
+        let mut tasks = JoinSet::new();
+        if let Some(store) = config.position_store.clone() {
+            tasks.spawn(position.run(store, machine.view.watch_applied()));
         }
-        let mut raft_config = raft_config(single_node, config.snapshot_every)?;
-        // A node that may have lost its vote must not stand for election either.
-        raft_config.enable_elect = !is_joining;
-        let view = Arc::clone(&machine.view);
-        let transport = GenerationTransport::new(Arc::clone(&config.transport), move || {
-            view.state().generation
-        });
-        let transport: Arc<dyn RaftTransport> = Arc::new(transport);
-        let network = RaftClientFactory(Arc::clone(&transport));
-        let raft = Raft::new(
-            config.node,
-            Arc::new(raft_config),
-            network,
-            log.clone(),
-            machine.clone(),
-        )
-        .await;
-        let raft = raft.map_err(|error| Error::Raft(error.to_string()))?;
-        if attached && single_node && is_empty {
-            let members = BTreeMap::from([(config.node, BasicNode::default())]);
-            let initialized = raft.initialize(members).await;
-            initialized.map_err(|error| Error::Raft(error.to_string()))?;
-        }
+        let member = match (&detached, installation.member(config.node)) {
+            (Some(detached), _) => detached.member.unwrap_or(MemberId(config.node)),
+            (None, Some(member)) => member,
+            (None, None) if config.nodes.len() <= 1 => MemberId(config.node),
+            (None, None) => machine.create_member(config.node).await?,
+        };
+        let network = MemberNetwork::new(Arc::clone(&config.transport), machine.clone());
+        let raft = start_raft(&config, member, network.clone(), &log).await?;
         let cluster_state = Arc::new(Self {
             node: config.node,
+            time: Arc::new(ClusterTime::new(config.wall_clock, config.nodes.len())),
             nodes: config.nodes,
             removed_nodes: config.removed_nodes,
             raft,
             log,
-            last_log_id_at_open,
+            member,
+            process: getrandom::u64().map_err(|_| Error::Randomness)?,
+            links: network.links,
+            election_timer: Mutex::new(ElectionTimer::new()),
+            incoming_snapshot: Mutex::default(),
+            position,
             machine,
             cipher,
             keyring_root: config.secret.derive("sarsen 2026-12-24 keyring v1"),
             session_key_rotation: Arc::new(tokio::sync::Semaphore::new(1)),
-            transport,
+            transport: network.transport,
             raw_transport: config.transport,
             detached,
             read_only_at: OnceLock::new(),
@@ -258,16 +278,13 @@ impl ClusterState {
             is_installing: Arc::default(),
             live_nodes: config.live_nodes,
             proxy: ProxyState::default(),
-            is_joining: AtomicBool::new(is_joining),
-            has_seen_cluster: AtomicBool::new(
-                has_seen_cluster || config.was_bootstrapped || config.has_removed_drives,
-            ),
-            unconfirmed_leader_warning: Once::new(),
+            is_rejoining: AtomicBool::new(installation.is_rejoining),
+            has_seen_cluster: AtomicBool::new(has_seen_cluster),
             barriers_requested: AtomicU64::new(0),
             barriers_completed: tokio::sync::Mutex::new(0),
             last_synced_at: Mutex::new(Instant::now()),
             limits: Mutex::default(),
-            tasks: Mutex::new(JoinSet::new()),
+            tasks: Mutex::new(tasks),
         });
         cluster_state.spawn_tasks(config.snapshot_every);
         Ok(cluster_state)
@@ -275,36 +292,58 @@ impl ClusterState {
 
     fn spawn_tasks(self: &Arc<Self>, snapshot_every: u64) {
         let mut tasks = self.tasks.lock();
-        tasks.spawn(self.log_fatal_error());
+        for peer in self.nodes.keys().filter(|node| **node != self.node) {
+            tasks.spawn(probe_loop(Arc::downgrade(self), *peer));
+        }
         let (machine, raft) = (self.machine.clone(), self.raft.clone());
         tasks.spawn(machine.compact(raft, snapshot_every));
         if !self.is_single_node() && self.is_detached() {
             tasks.spawn(follow_peers(Arc::downgrade(self)));
         } else if !self.is_single_node() {
             tasks.spawn(crate::voters::membership_loop(Arc::downgrade(self)));
+            tasks.spawn(election_loop(Arc::downgrade(self)));
             tasks.spawn(refresh_loop(Arc::downgrade(self)));
         }
     }
 
-    /// Logs a fatal Raft error, such as a failed log write. Otherwise it would go unnoticed until
-    /// the next proposal.
-    fn log_fatal_error(&self) -> impl Future<Output = ()> + use<> {
-        let mut metrics = self.raft.metrics();
-        async move {
-            let stopped = metrics.wait_for(|metrics| metrics.running_state.is_err());
-            if let Ok(metrics) = stopped.await
-                && let Err(reason) = &metrics.running_state
+    /// Waits for a fatal error, such as a failed log write, and returns its cause. The node must
+    /// then exit. Never returns after [`ClusterState::close`].
+    pub fn wait_stopped(&self) -> BoxFuture<'static, String> {
+        let (mut metrics, machine) = (self.raft.metrics(), self.machine.clone());
+        Box::pin(async move {
+            while metrics.borrow_watched().running_state.is_ok() && metrics.changed().await.is_ok()
             {
-                tracing::error!(%reason, "Raft stopped after a fatal error; restart this node");
             }
-        }
+            if machine.is_closed() {
+                return std::future::pending().await;
+            }
+            match &metrics.borrow_watched().running_state {
+                Err(fatal) => format!("Raft stopped after a fatal error: {fatal}"),
+                Ok(()) => "Raft stopped unexpectedly".to_owned(),
+            }
+        })
+    }
+
+    pub(crate) fn with_metrics<T>(&self, read: impl FnOnce(&RaftMetrics<TypeConfig>) -> T) -> T {
+        read(&self.raft.metrics().borrow_watched())
+    }
+
+    /// Returns the clock that is shared by all nodes.
+    pub fn time(&self) -> &Arc<ClusterTime> {
+        &self.time
+    }
+
+    /// Returns the current [`ClusterTime`].
+    pub fn now(&self) -> Timestamp {
+        self.time.now()
     }
 
     pub(crate) fn is_single_node(&self) -> bool {
         self.nodes.len() <= 1
     }
 
-    /// Waits until there is a leader and the local view includes everything committed by then.
+    /// Waits until there is a leader, the local view includes everything committed by then, and
+    /// this node has joined the group and compared its clock with a quorum.
     ///
     /// # Errors
     ///
@@ -318,17 +357,29 @@ impl ClusterState {
             return Ok(());
         }
         if !self.is_single_node() {
-            let ready = async { while self.barrier().await.is_err() {} };
+            let ready = async {
+                loop {
+                    let is_current = self.barrier().await.is_ok();
+                    self.evaluate_links();
+                    if is_current
+                        && (self.is_detached() || self.has_joined())
+                        && self.links.lock().has_quorum
+                    {
+                        return;
+                    }
+                    sleep(RETRY_DELAY).await;
+                }
+            };
             return timeout(time_limit, ready)
                 .await
                 .map_err(|_| Error::NoMajority);
         }
-        let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
-        let wait = self.raft.wait(Some(time_limit));
-        let elected = wait.current_leader(self.node, "single voter becomes leader");
-        elected.await.map_err(|error| failed(&error))?;
-        let applied = self.raft.ensure_linearizable().await;
-        applied.map(|_| ()).map_err(|error| failed(&error))
+        let wait = self.raft.wait(None);
+        let elected = wait.current_leader(self.member, "single voter becomes leader");
+        let elected = timeout(time_limit, elected).await;
+        elected.map_err(Error::raft)?.map_err(Error::raft)?;
+        let applied = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+        applied.map(|_| ()).map_err(Error::raft)
     }
 
     /// Commits a command and returns the epoch of its log entry.
@@ -373,6 +424,42 @@ impl ClusterState {
         })
     }
 
+    /// Creates a bucket within the limits of a principal, and returns its ID.
+    ///
+    /// # Errors
+    ///
+    /// As for [`ClusterState::propose`].
+    pub fn create_bucket(
+        &self,
+        principal: Principal,
+        name: String,
+        object_lock: bool,
+    ) -> BoxFuture<'_, Result<BucketId, ProposeError>> {
+        Box::pin(async move {
+            let created_ms = self.now().as_millis();
+            if self.view().format_level < FormatLevel::RANDOM_IDS {
+                let command = if object_lock {
+                    Command::CreateBucketWithLock { name, created_ms }
+                } else {
+                    Command::CreateBucket { name, created_ms }
+                };
+                return self.propose_as(principal, command).await.map(BucketId::new);
+            }
+            let random =
+                getrandom::u64().map_err(|error| ProposeError::Unavailable(error.to_string()))?;
+            // 0 stands for no bucket, and ranges of IDs need an exclusive end.
+            let id = random.clamp(1, u64::MAX - 1);
+            let command = Command::CreateBucketWithId {
+                name,
+                id,
+                created_ms,
+                object_lock,
+            };
+            self.propose_as(principal, command).await?;
+            Ok(BucketId::from_u64(id))
+        })
+    }
+
     /// Returns the limits for changes made through this node.
     pub fn limits(&self) -> Limits {
         *self.limits.lock()
@@ -402,7 +489,7 @@ impl ClusterState {
             self.wait_applied(applied.index).await;
             Ok(applied)
         };
-        let result = timeout(PROPOSE_TIMEOUT, result).await;
+        let result = timeout(self.scaled(PROPOSE_TIMEOUT), result).await;
         let applied = result.map_err(|_| unavailable("no Raft quorum is reachable"))??;
         match applied.outcome {
             Outcome::Applied => {}
@@ -429,7 +516,9 @@ impl ClusterState {
         }
         match self.raft.client_write(command).await {
             Ok(written) => Ok(Some(written.data)),
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Ok(None),
+            Err(RaftError::APIError(
+                ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_),
+            )) => Ok(None),
             Err(error) => Err(ProposeError::Unavailable(error.to_string())),
         }
     }
@@ -465,7 +554,7 @@ impl ClusterState {
         &self,
         command: &Command,
     ) -> Result<Option<ApplyResult>, ProposeError> {
-        if let Err(fatal) = &self.raft.metrics().borrow().running_state {
+        if let Err(fatal) = &self.raft.metrics().borrow_watched().running_state {
             return Err(ProposeError::Unavailable(fatal.to_string()));
         }
         let Some(leader) = self.leader() else {
@@ -486,7 +575,11 @@ impl ClusterState {
             return self.write_local(command.clone()).await;
         }
         let request = RaftRequest::Propose(command.clone());
-        match self.client(leader).call(&request, LEADER_TIMEOUT).await {
+        match self
+            .client(leader)
+            .call(&request, self.scaled(LEADER_TIMEOUT))
+            .await
+        {
             Ok(RaftResponse::Propose(applied)) => Ok(Some(applied)),
             _ => Ok(None),
         }
@@ -495,9 +588,10 @@ impl ClusterState {
     /// Waits until `leader` is no longer the known leader.
     async fn wait_leader_change(&self, leader: u64) {
         let mut metrics = self.raft.metrics();
-        let changed = metrics.wait_for(|metrics| metrics.current_leader != Some(leader));
         // An error means that Raft has stopped, so there is no leader either.
-        let _ = changed.await;
+        while metrics.borrow_watched().current_leader.map(MemberId::node) == Some(leader)
+            && metrics.changed().await.is_ok()
+        {}
     }
 
     /// Waits up to `PEER_APPLY_TIMEOUT` for every live peer to apply the entry at `index`.
@@ -505,23 +599,19 @@ impl ClusterState {
         // Nodes of a pending pool serve no clients, and may not have joined the Raft group yet.
         let is_active_peer = |node: &u64| *node != self.node && self.is_in_active_pool(*node);
         let peers = (self.live_nodes)().into_iter().filter(is_active_peer);
+        let time_limit = self.scaled(PEER_APPLY_TIMEOUT);
         let waits = peers.map(|node| async move {
             let wait = async {
                 // Stop waiting if the node goes offline.
                 while (self.live_nodes)().contains(&node) {
                     let request = RaftRequest::WaitApplied(index);
-                    if self
-                        .client(node)
-                        .call(&request, PEER_APPLY_TIMEOUT)
-                        .await
-                        .is_ok()
-                    {
+                    if self.client(node).call(&request, time_limit).await.is_ok() {
                         return;
                     }
                     sleep(RETRY_DELAY).await;
                 }
             };
-            timeout(PEER_APPLY_TIMEOUT, wait).await.map_err(|_| node)
+            timeout(time_limit, wait).await.map_err(|_| node)
         });
         let lagging = join_all(waits).await.into_iter().filter_map(Result::err);
         for node in lagging {
@@ -608,7 +698,7 @@ impl ClusterState {
                     *self.last_synced_at.lock() = now;
                 }
             };
-            timeout(BARRIER_TIMEOUT, sync)
+            timeout(self.scaled(BARRIER_TIMEOUT), sync)
                 .await
                 .map_err(|_| Error::NoMajority)
         })
@@ -640,7 +730,7 @@ impl ClusterState {
         }
         let client = self.client(leader);
         tokio::select! {
-            reply = client.call(&RaftRequest::Barrier, LEADER_TIMEOUT) => match reply {
+            reply = client.call(&RaftRequest::Barrier, self.scaled(LEADER_TIMEOUT)) => match reply {
                 Ok(RaftResponse::Barrier(index)) => Some(index),
                 _ => None,
             },
@@ -650,12 +740,12 @@ impl ClusterState {
 
     /// Returns the commit index if a quorum confirms that this node is the leader.
     pub(crate) async fn local_read_index(&self) -> Option<u64> {
-        let (committed, _) = self.raft.get_read_log_id().await.ok()?;
-        // A restarted leader continues in its term but may have lost its commit index. Any entry
-        // that it had at startup may therefore be committed.
-        committed
-            .max(self.last_log_id_at_open)
-            .map(|committed| committed.index)
+        let (read_at, _) = self
+            .raft
+            .get_read_log_id(ReadPolicy::ReadIndex)
+            .await
+            .ok()?;
+        Some(read_at.log_id().index)
     }
 
     /// Returns the state as of the last locally applied entry. This only clones an `Arc`.
@@ -689,7 +779,7 @@ impl ClusterState {
 
     /// Whether Raft has stopped permanently on this node.
     pub fn has_stopped(&self) -> bool {
-        self.raft.metrics().borrow().running_state.is_err()
+        self.with_metrics(|metrics| metrics.running_state.is_err())
     }
 
     /// Whether changes cannot be committed through this node, because Raft has stopped, cannot
@@ -711,25 +801,34 @@ impl ClusterState {
         if let Some(detached) = &self.detached {
             return *detached.leader.lock();
         }
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        let leader = metrics.current_leader?;
-        let acknowledged = metrics.millis_since_quorum_ack;
-        // The metrics are not updated while Raft is blocked on a write, so check the drives too.
-        let has_lease = metrics.state == ServerState::Leader
-            && !self.machine.lacks_drives()
-            && acknowledged.is_some_and(|ago| u128::from(ago) < LEADER_LEASE.as_millis());
-        (leader != self.node || has_lease).then_some(leader)
+        let may_lead = !self.machine.lacks_drives() && !self.is_isolated();
+        self.with_metrics(|metrics| {
+            let leader = metrics.current_leader?.node();
+            let is_acknowledged = metrics.membership_config.voter_ids().eq([self.member])
+                || metrics
+                    .last_quorum_acked
+                    .is_some_and(|at| at.elapsed() < LEADER_LEASE);
+            let has_lease = metrics.state == ServerState::Leader && may_lead && is_acknowledged;
+            (leader != self.node || has_lease).then_some(leader)
+        })
     }
 
     /// Returns the Raft voters. The other nodes replicate the state as learners.
     pub fn voters(&self) -> BTreeSet<u64> {
-        if let Some(detached) = &self.detached {
-            return detached.voters.lock().clone();
+        self.voter_sets()
+            .into_iter()
+            .flatten()
+            .map(MemberId::node)
+            .collect()
+    }
+
+    pub(crate) fn voter_sets(&self) -> VoterSets {
+        match &self.detached {
+            Some(detached) => detached.voters.lock().clone(),
+            None => {
+                self.with_metrics(|metrics| metrics.membership_config.get_joint_config().clone())
+            }
         }
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
-        metrics.membership_config.membership().voter_ids().collect()
     }
 
     pub(crate) fn client(&self, to: u64) -> RaftClient {
@@ -756,12 +855,15 @@ impl ClusterState {
     /// Stops Raft and the background tasks.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
+            self.position.flush().await;
             let mut tasks = std::mem::take(&mut *self.tasks.lock());
             tasks.shutdown().await;
             self.machine.close().await;
             if let Err(error) = self.raft.shutdown().await {
                 tracing::warn!(%error, "failed to shut down Raft cleanly");
             }
+            // No write may outlive this call. The entries of a failed one were never acknowledged.
+            let _ = self.log.flush().await;
         })
     }
 }
@@ -778,26 +880,41 @@ async fn refresh_loop(cluster_state: Weak<ClusterState>) {
     }
 }
 
-fn raft_config(single_node: bool, snapshot_every: u64) -> Result<Config, Error> {
+/// Starts openraft. An empty single node becomes the only voter.
+async fn start_raft(
+    config: &ClusterStateConfig,
+    member: MemberId,
+    network: MemberNetwork,
+    log: &LogStore,
+) -> Result<Raft, Error> {
     let millis = |wait: Duration| u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
-    let mut config = Config {
+    let is_single_node = config.nodes.len() <= 1;
+    let raft_config = Config {
         cluster_name: "sarsen".to_owned(),
-        heartbeat_interval: 50,
-        election_timeout_min: 150,
-        election_timeout_max: 300,
+        heartbeat_interval: 100,
+        election_timeout_min: millis(LEADER_LEASE) / 2,
+        election_timeout_max: millis(LEADER_LEASE),
+        // In a cluster, `election_loop` starts every election, with a pre-vote.
+        enable_elect: is_single_node,
+        enable_leader_restore: Some(is_single_node),
+        // A follower whose drives lost acknowledged writes must not stop the leader.
+        allow_log_reversion: Some(true),
         // `StateMachine::compact` triggers snapshots.
         snapshot_policy: SnapshotPolicy::Never,
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK_LEN,
         install_snapshot_timeout: millis(SNAPSHOT_TIMEOUT_MAX),
-        max_in_snapshot_log_to_keep: snapshot_every / 10,
+        max_in_snapshot_log_to_keep: config.snapshot_every / 10,
         ..Config::default()
     };
-    if !single_node {
-        config.heartbeat_interval = 100;
-        config.election_timeout_min = millis(LEADER_LEASE) / 2;
-        config.election_timeout_max = millis(LEADER_LEASE);
+    let raft_config = Arc::new(raft_config.validate().map_err(Error::raft)?);
+    let machine = network.machine.clone();
+    let is_detached = machine.lacks_drives();
+    let raft = Raft::new(member, raft_config, network, log.clone(), machine);
+    let raft = raft.await.map_err(Error::raft)?;
+    // The metrics show the stored membership only once the Raft task has responded.
+    raft.with_raft_state(|_| ()).await.map_err(Error::raft)?;
+    if is_single_node && !is_detached && log.last().is_none() {
+        let members = BTreeMap::from([(member, BasicNode::default())]);
+        raft.initialize(members).await.map_err(Error::raft)?;
     }
-    config
-        .validate()
-        .map_err(|error| Error::Raft(error.to_string()))
+    Ok(raft)
 }

@@ -38,12 +38,14 @@
 mod backup;
 mod buckets;
 mod built_in_keys;
+mod clock;
 mod codec;
 mod command;
 mod command_error;
 mod credential;
 mod dedup;
 mod degraded;
+mod election;
 mod error;
 mod format_level;
 #[cfg(feature = "fuzz")]
@@ -56,10 +58,13 @@ mod indexed_map;
 mod keys;
 mod legacy_limits;
 mod limits;
+mod links;
+mod member;
 mod mirror;
 mod node_ca;
 mod policy_text;
 mod pools;
+mod probe;
 mod proxy;
 mod raft;
 mod record_cipher;
@@ -81,6 +86,7 @@ mod voters;
 pub use backup::{Backup, BackupError};
 pub use buckets::{Bucket, BucketSetting, Encryption, Versioning};
 pub use built_in_keys::{KeyMaterial, KeyVersions};
+pub use clock::{CLOCK_SKEW_MAX, ClusterTime, WallClock, system_clock};
 pub use command::{Command, LeaseGrant, PoolChange};
 pub use command_error::CommandError;
 pub use credential::{Credential, MINIO_DEFAULT_CREDENTIAL, weak_password_warning};
@@ -97,13 +103,15 @@ pub use keys::{
     KeyRotateSpec, KeysChange, MasterKeyState, RewrapJob, RewrapJobState, RewrapProgress,
 };
 pub use limits::{ANONYMOUS_PRINCIPAL, Limit, LimitExceeded, Limits, Principal, ROOT_PRINCIPAL};
-pub use mirror::{can_decrypt_records, can_read_records, without_failed_pools};
+pub use mirror::{
+    PositionStore, RaftPosition, can_decrypt_records, can_read_records, without_failed_pools,
+};
 pub use node_ca::{CaPhase, CaVersion, NodeCa};
 pub use policy_text::PolicyText;
 pub use pools::{MigrationStats, Pools, Transfer};
 pub use raft::SnapshotStats;
 pub use record_cipher::StateCipher;
-pub use recovery::{LocalRaftState, PeerRaftStatus, RecoveryCheckError, query_raft_status};
+pub use recovery::{LocalRaftState, RecoveryCheckError, query_raft_status};
 pub use replication::{
     ActiveRule, RemoteTarget, Replication, ReplicationChange, Resync, Scan, TargetConfig,
 };
@@ -113,4 +121,4 @@ pub use session_keys::SessionKeys;
 pub use settings::{Revision, Settings, SettingsChange};
 pub use shared::{ChangeToken, Shared};
 pub use state::{DriveAssignment, Lease, PositionedDrive, State};
-pub use transport::{RaftTransport, RaftTransportError, TransportFuture};
+pub use transport::{PeerRaftStatus, RaftTransport, RaftTransportError, TransportFuture};

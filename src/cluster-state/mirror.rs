@@ -6,6 +6,7 @@
 mod catch_up;
 mod chunks;
 mod exclusion;
+mod position;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -24,13 +25,15 @@ use types::DriveId;
 use crate::error::Error;
 use crate::mirror::catch_up::{INCOMPLETE_KEY, Update, is_incomplete, update_drive};
 use crate::mirror::chunks::ChunkSet;
-use crate::mirror::exclusion::{Exclusions, HISTORY_RECORD, PoolReplies};
+use crate::mirror::exclusion::{Exclusions, GroupReplies, HISTORY_RECORD};
 use crate::raft::check_record;
 use crate::record_cipher::StateCipher;
 
 pub(crate) use catch_up::{into_batches, repair_drives};
 pub(crate) use chunks::{SNAPSHOT, write_snapshot};
 pub use exclusion::without_failed_pools;
+pub(crate) use position::PositionRecorder;
+pub use position::{PositionStore, RaftPosition};
 
 const PREFIX: &[u8] = b"raft/";
 /// How long to wait for a drive to discard a corrupt part of its index.
@@ -129,16 +132,21 @@ pub fn can_read_records(drive: &dyn Drive) -> BoxFuture<'static, bool> {
 }
 
 /// Reads the records without repairing them. Half of the drives suffice if they are intact,
-/// because they overlap every majority that acknowledged a write.
+/// because they overlap every majority that acknowledged a write, and if they have reached the
+/// `recorded` sequence number.
 pub(crate) async fn read_only_records(
     drives: &[Arc<dyn Drive>],
     cipher: &StateCipher,
+    recorded: u64,
 ) -> Result<Records, Error> {
     let drives = &mut drives.to_vec();
     Exclusions::load(drives, cipher, &mut PeerFallback::None).await?;
     let copies = DriveCopies::read(drives, cipher, drives.len().div_ceil(2)).await?;
     if !copies.has_read_quorum(drives) {
         return Err(Error::TooFewDrives);
+    }
+    if copies.sequence() < recorded {
+        return Err(Error::Outdated);
     }
     let mut records = raft_records(&copies.newest);
     if let Some(chunks) = ChunkSet::load(drives, cipher, &copies.newest).await? {
@@ -165,6 +173,7 @@ pub(crate) struct Mirror {
     waits_for_drives: bool,
     /// Whether a write is currently waiting for drives.
     pub(crate) lacks_drives: Arc<AtomicBool>,
+    pub(crate) position: PositionRecorder,
 }
 
 /// The sequence number and plaintext of the newest copy of each record, by storage key.
@@ -266,6 +275,12 @@ impl DriveCopies {
         })
     }
 
+    /// Returns the sequence number of the newest record.
+    fn sequence(&self) -> u64 {
+        let sequences = self.newest.values().map(|(sequence, _)| *sequence);
+        sequences.max().unwrap_or(0)
+    }
+
     /// Whether no acknowledged record can be missing. The intact drives that responded must overlap
     /// every majority. A rebuilding drive is not intact, since it may have lost records.
     fn has_read_quorum(&self, drives: &[Arc<dyn Drive>]) -> bool {
@@ -336,10 +351,13 @@ pub(crate) struct MirrorScan {
     is_intact: bool,
     /// Whether the local copy is unusable and must be fetched from peers.
     must_discard: bool,
+    /// The sequence number of the recorded [`RaftPosition`].
+    recorded: u64,
 }
 
 impl MirrorScan {
-    /// Reads all copies. `fallback` decides what happens if too few drives are intact.
+    /// Reads all copies. `fallback` decides what happens if too few drives are intact, or if they
+    /// have not reached the `recorded` sequence number.
     ///
     /// The `added` drives are still empty, so they do not count toward the read quorum. They
     /// receive copies when the mirror is opened.
@@ -348,12 +366,19 @@ impl MirrorScan {
         added: &BTreeSet<DriveId>,
         cipher: StateCipher,
         mut fallback: PeerFallback,
+        recorded: u64,
     ) -> Result<Self, Error> {
         let is_added = |drive: &Arc<dyn Drive>| added.contains(&drive.identity().drive);
         let (added, mut drives): (Vec<_>, Vec<_>) = drives.into_iter().partition(is_added);
         let exclusions = Exclusions::load(&mut drives, &cipher, &mut fallback).await?;
         let copies = DriveCopies::read(&drives, &cipher, exclusions.quorum(drives.len())).await?;
         let mut is_intact = copies.has_read_quorum(&drives);
+        if is_intact && copies.sequence() < recorded {
+            if fallback == PeerFallback::None {
+                return Err(Error::Outdated);
+            }
+            is_intact = false;
+        }
         let mut must_discard = match (is_intact, fallback) {
             (true, PeerFallback::None | PeerFallback::Available)
             | (_, PeerFallback::AcceptStale) => false,
@@ -379,7 +404,15 @@ impl MirrorScan {
             chunks,
             is_intact,
             must_discard,
+            recorded,
         })
+    }
+
+    /// Discards a copy that is on one of two drives, if no position proves it to be the newer one.
+    pub(crate) fn discard_if_unproven(&mut self) {
+        if self.recorded == 0 && self.exclusions.relies_on_position() {
+            (self.is_intact, self.must_discard, self.chunks) = (false, true, None);
+        }
     }
 
     /// Returns the records that [`open`](Self::open) will discard.
@@ -393,8 +426,7 @@ impl MirrorScan {
     /// Opens the mirror, and repairs stale or corrupt copies.
     pub(crate) async fn open(self) -> Result<(Mirror, Records), Error> {
         let (mut drives, mut copies) = (self.drives, self.copies);
-        let sequences = copies.newest.values().map(|(sequence, _)| *sequence);
-        let sequence = sequences.max().unwrap_or(0) + SEQUENCE_GAP;
+        let sequence = copies.sequence().max(self.recorded) + SEQUENCE_GAP;
         // Keep the lineage of an intact copy even if it is discarded. The drives of a removed pool
         // may be configured again and form a majority, which would outvote a new lineage.
         let lineage = match copies.newest.get(&record_key(LINEAGE_RECORD)) {
@@ -421,6 +453,7 @@ impl MirrorScan {
             newest: copies.newest,
             chunks,
             waits_for_drives: false,
+            position: PositionRecorder::default(),
             lacks_drives: Arc::default(),
         };
         // A drive that cannot be updated stays in the minority until it is reopened.
@@ -447,6 +480,7 @@ impl Mirror {
             newest: NewestRecords::new(),
             chunks: None,
             waits_for_drives: false,
+            position: PositionRecorder::default(),
             lacks_drives: Arc::new(AtomicBool::new(true)),
         }
     }
@@ -456,7 +490,8 @@ impl Mirror {
         drives: Vec<Arc<dyn Drive>>,
         cipher: StateCipher,
     ) -> Result<(Self, Records), Error> {
-        let scan = MirrorScan::read(drives, &BTreeSet::new(), cipher, PeerFallback::None).await?;
+        let scan =
+            MirrorScan::read(drives, &BTreeSet::new(), cipher, PeerFallback::None, 0).await?;
         scan.open().await
     }
 
@@ -546,20 +581,21 @@ impl Mirror {
             let value = value.map(Bytes::from);
             writes.push(MetaWrite { key, value });
         }
+        let grouping = self.exclusions.grouping;
         let replies = self.drives.iter().map(|drive| {
-            let pool = drive.identity().pool;
+            let group = grouping.group_of(drive);
             let reply = match is_target(drive.as_ref()) {
                 true => drive.meta_write(writes.clone()),
                 false => Box::pin(std::future::ready(Err(drive::Error::Missing))),
             };
-            async move { (pool, reply.await) }
+            async move { (group, reply.await) }
         });
         let mut replies: FuturesUnordered<_> = replies.collect();
         let mut done = 0;
-        let mut pools = PoolReplies::new(&self.drives);
-        while done <= self.drives.len() / 2 || !pools.is_complete() {
-            let (pool, reply) = replies.next().await.ok_or(Error::TooFewDrives)?;
-            pools.record(pool, reply.is_ok());
+        let mut groups = GroupReplies::new(grouping, &self.drives);
+        while done <= self.drives.len() / 2 || !groups.is_complete() {
+            let (group, reply) = replies.next().await.ok_or(Error::TooFewDrives)?;
+            groups.record(group, reply.is_ok());
             done += usize::from(reply.is_ok());
         }
         for (write, change) in writes.iter().zip(changes) {
@@ -570,6 +606,20 @@ impl Mirror {
                 None => self.newest.remove(&write.key),
             };
         }
+        if changes.iter().any(|change| change.content.is_some()) {
+            self.position.advance(self.sequence);
+        }
+        // A start with only the groups that lack this write must be refused.
+        let exclusions = &mut self.exclusions;
+        exclusions.is_position_due |=
+            groups.is_any_behind() || changes.iter().any(|change| change.name == HISTORY_RECORD);
+        if exclusions.is_position_due
+            && !self.position.flush().await
+            && exclusions.relies_on_position()
+        {
+            return Err(Error::TooFewDrives);
+        }
+        exclusions.is_position_due = false;
         let mut stragglers = Box::pin(async move { while replies.next().await.is_some() {} });
         if timeout(STRAGGLER_TIMEOUT, &mut stragglers).await.is_err() {
             // Finishing in the background is safe: each drive keeps its requests in order and
@@ -624,7 +674,7 @@ mod tests {
                 .map(|drive| Arc::clone(drive) as _)
                 .collect();
             let (none, cipher) = (BTreeSet::new(), cipher.clone());
-            let scan = MirrorScan::read(drives, &none, cipher, fallback)
+            let scan = MirrorScan::read(drives, &none, cipher, fallback, 0)
                 .await
                 .unwrap();
             scan.open().await.unwrap()
@@ -706,7 +756,7 @@ mod tests {
                 .iter()
                 .map(|it| Arc::new(it.clone()) as _);
             let none = BTreeSet::new();
-            let scan = MirrorScan::read(drives.collect(), &none, cipher.clone(), fallback).await;
+            let scan = MirrorScan::read(drives.collect(), &none, cipher.clone(), fallback, 0).await;
             let (mut mirror, records) = scan.unwrap().open().await.unwrap();
             seen.push(records.get("vote").cloned());
             let (name, content) = ("vote".to_owned(), Some(count.to_string().into()));

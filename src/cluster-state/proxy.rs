@@ -80,13 +80,15 @@ impl ClusterState {
     }
 
     async fn delay_proxy(&self, skip_delay: bool) {
-        // A joining node never uses the proxy: it may vote only once its own log has passed a
+        // A joining node never uses the proxy: it is ready only once its own log has passed a
         // barrier.
-        if self.is_joining.load(Ordering::SeqCst) {
+        if self.is_rejoining.load(Ordering::SeqCst)
+            || !self.is_detached() && self.log.last().is_none()
+        {
             pending::<()>().await;
         }
         if !skip_delay {
-            sleep(PROXY_DELAY).await;
+            sleep(self.scaled(PROXY_DELAY)).await;
         }
     }
 
@@ -97,7 +99,10 @@ impl ClusterState {
         let failures = self.proxy.failures.load(Ordering::Relaxed);
         let index = failures.checked_rem(peers.len());
         if let Some(node) = index.and_then(|index| peers.get(index))
-            && let Ok(reply) = self.client(*node).call(request, PROXY_TIMEOUT).await
+            && let Ok(reply) = self
+                .client(*node)
+                .call(request, self.scaled(PROXY_TIMEOUT))
+                .await
         {
             return Some(reply);
         }

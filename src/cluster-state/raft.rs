@@ -4,40 +4,37 @@
 //! before it is acknowledged. A failed log write is fatal to Raft, which is right: what is on the
 //! drives then is unknown until the next start reads it.
 
-#![expect(
-    clippy::result_large_err,
-    reason = "openraft's storage traits fix the error type"
-)]
-
 mod compaction;
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
-use std::io::Cursor;
+use std::fmt::{self, Debug};
+use std::io;
 use std::iter::zip;
 use std::ops::{RangeBounds, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use drive::TooNew;
-use openraft::storage::{LogFlushed, LogState, RaftLogStorage, RaftStateMachine, Snapshot};
-use openraft::{
-    AnyError, BasicNode, Entry, LogId, LogIdOptionExt, Membership, OptionalSend, RaftLogReader,
-    RaftSnapshotBuilder, SnapshotMeta, StorageError, StorageIOError, StoredMembership, Vote,
-};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, IOFlushed, LogState, RaftLogStorage, RaftStateMachine};
+use openraft::type_config::alias;
+use openraft::{BasicNode, LogIdOptionExt, OptionalSend, RaftLogReader, RaftSnapshotBuilder};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
 use types::DriveId;
 
 use crate::command::Command;
 use crate::dedup::{ApplyResult, DedupTable};
 use crate::error::Error;
 use crate::format_level::check_entry;
+use crate::member::MemberId;
 use crate::mirror::{self, Mirror, RecordChange, Records, SNAPSHOT, into_batches};
 use crate::raft::compaction::Schedule;
-use crate::snapshot::{EncodedSnapshot, SnapshotData, check_snapshot_record, decode, json_len};
+use crate::snapshot::{EncodedSnapshot, check_snapshot_record, decode, json_len};
 use crate::state::State;
 use crate::view::{StateImage, View};
 
@@ -49,11 +46,34 @@ openraft::declare_raft_types!(
         D = Command,
         R = ApplyResult,
         Node = BasicNode,
-        SnapshotData = SnapshotData,
+        NodeId = MemberId,
 );
 
-type RaftStorageError = StorageError<u64>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
+pub(crate) type Entry = alias::EntryOf<TypeConfig>;
+pub(crate) type LeaderId = alias::LeaderIdOf<TypeConfig>;
+pub(crate) type LogId = alias::LogIdOf<TypeConfig>;
+pub(crate) type Vote = alias::VoteOf<TypeConfig>;
+pub(crate) type Membership = openraft::Membership<MemberId, BasicNode>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, EncodedSnapshot>;
+pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 
+/// Returns the ID of the entry that the member `leader` appended at `index`.
+pub(crate) fn log_id(term: u64, leader: u64, index: u64) -> LogId {
+    let node_id = MemberId(leader);
+    LogId::new(LeaderId { term, node_id }, index)
+}
+
+/// openraft logs commands in this form. The contents are omitted because they can hold secrets.
+impl fmt::Display for Command {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("command")
+    }
+}
+
+/// Record with the [`MemberId`]. A node that began as a single node has none, and uses its number.
+const MEMBER_KEY: &str = "member";
 const VOTE_KEY: &str = "vote";
 const COMMITTED_KEY: &str = "committed";
 const PURGED_KEY: &str = "purged";
@@ -61,37 +81,34 @@ const PURGED_KEY: &str = "purged";
 /// was offline would otherwise bring back.
 const END: &str = "end";
 const ENTRY: &str = "log/";
-/// Record with one byte: 0 if this node may vote, and 1 while it is joining, that is, while it may
-/// have lost its vote or acknowledged entries.
-const JOIN_STATE: &str = "newcomer";
-/// Value of that record for a joining node that has seen an existing Raft group.
-const JOINING_EXISTING_CLUSTER: u8 = 2;
+/// Record with one byte: 1 while this node must not vote because a recovery has superseded its log.
+const REJOINING_KEY: &str = "newcomer";
+/// Empty record of a node that has seen an existing Raft group before it received a log.
+const SEEN_CLUSTER_KEY: &str = "seen-cluster";
 
-/// Bytes of entries that are sent at once. openraft allows one heartbeat interval per message.
+/// Bytes of entries that are sent at once.
 const SEND_LEN: usize = 256 << 10;
+/// Appends that may wait for the drives. A further one blocks Raft, which makes a leader yield.
+const QUEUED_APPENDS_MAX: usize = 64;
+/// How long the duration of a write counts toward the sync time.
+const SYNC_TIME_TTL: Duration = Duration::from_secs(60);
 
 fn entry_name(index: u64) -> String {
     format!("{ENTRY}{index:016x}")
 }
 
-fn write_failed(error: impl std::error::Error + 'static) -> RaftStorageError {
-    StorageIOError::write(AnyError::error(error.to_string())).into()
+fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
+    serde_json::to_vec(value).map_err(io::Error::other)
 }
 
-fn encode<T: Serialize>(value: &T) -> Result<Vec<u8>, RaftStorageError> {
-    serde_json::to_vec(value).map_err(write_failed)
-}
-
-fn entry_len(entry: &Entry<TypeConfig>) -> usize {
+fn entry_len(entry: &Entry) -> usize {
     encode(entry).map_or(0, |json| json.len())
 }
 
 /// Returns the leading entries that fit in [`SEND_LEN`], and at least one.
-fn take_message<'a>(
-    entries: impl Iterator<Item = &'a Entry<TypeConfig>>,
-) -> Vec<Entry<TypeConfig>> {
+fn take_message<'a>(entries: impl Iterator<Item = &'a Entry>) -> Vec<Entry> {
     let mut len = 0;
-    let fits = |entry: &&Entry<TypeConfig>| {
+    let fits = |entry: &&Entry| {
         let is_first = len == 0;
         len += entry_len(entry);
         is_first || len <= SEND_LEN
@@ -99,7 +116,7 @@ fn take_message<'a>(
     entries.take_while(fits).cloned().collect()
 }
 
-fn put_record<T: Serialize>(name: &str, value: &T) -> Result<RecordChange, RaftStorageError> {
+fn put_record<T: Serialize>(name: &str, value: &T) -> io::Result<RecordChange> {
     Ok(RecordChange {
         name: name.to_owned(),
         content: Some(encode(value)?),
@@ -108,10 +125,21 @@ fn put_record<T: Serialize>(name: &str, value: &T) -> Result<RecordChange, RaftS
 
 #[derive(Default)]
 struct Log {
-    entries: BTreeMap<u64, Entry<TypeConfig>>,
-    vote: Option<Vote<u64>>,
-    committed: Option<LogId<u64>>,
-    purged: Option<LogId<u64>>,
+    entries: BTreeMap<u64, Entry>,
+    vote: Option<Vote>,
+    committed: Option<LogId>,
+    purged: Option<LogId>,
+    /// The moving average of the duration of writes, and the time of the last one.
+    sync_time: Option<(Duration, Instant)>,
+    is_saving_vote: bool,
+}
+
+/// Entries that are readable in memory, but not durable yet.
+#[derive(Default)]
+struct AppendQueue {
+    /// The index and record of each entry.
+    records: Vec<(u64, RecordChange)>,
+    callbacks: Vec<IOFlushed<TypeConfig>>,
 }
 
 /// The first index that the durable snapshot does not cover, or `None` if installing a snapshot
@@ -119,11 +147,17 @@ struct Log {
 type SnapshotEnd = watch::Sender<Option<u64>>;
 
 /// The Raft log, held in memory and written through to the mirror.
+///
+/// Appends complete in the background, so that a slow sync does not delay heartbeats. Every other
+/// write waits for them, which keeps all writes in order.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     mirror: Arc<Mutex<Mirror>>,
     snapshot_end: SnapshotEnd,
     log: Arc<RwLock<Log>>,
+    queue: Arc<parking_lot::Mutex<AppendQueue>>,
+    /// Held while queued entries are written. After a failure, later entries would leave a gap.
+    flush_result: Arc<Mutex<Result<(), String>>>,
     view: Arc<View>,
 }
 
@@ -143,22 +177,22 @@ pub(crate) fn check_record(name: &str, content: &[u8]) -> Result<(), TooNew> {
     Ok(())
 }
 
+fn read_record<T: for<'a> Deserialize<'a>>(
+    records: &Records,
+    name: &'static str,
+) -> Result<Option<T>, Error> {
+    let read =
+        |content: &Vec<u8>| serde_json::from_slice(content).map_err(|_| Error::MissingRecord(name));
+    records.get(name).map(read).transpose()
+}
+
 /// Decodes the log from its records. A gap is treated as corruption.
 fn read_log(records: &Records) -> Result<Log, Error> {
-    fn read_record<T: for<'a> Deserialize<'a>>(
-        records: &Records,
-        name: &'static str,
-    ) -> Result<Option<T>, Error> {
-        let read = |content: &Vec<u8>| {
-            serde_json::from_slice(content).map_err(|_| Error::MissingRecord(name))
-        };
-        records.get(name).map(read).transpose()
-    }
     let mut log = Log {
-        entries: BTreeMap::new(),
         vote: read_record(records, VOTE_KEY)?,
         committed: read_record(records, COMMITTED_KEY)?,
         purged: read_record(records, PURGED_KEY)?,
+        ..Log::default()
     };
     let first = log.purged.map_or(0, |purged| purged.index + 1);
     let end = read_record(records, END)?.unwrap_or(u64::MAX);
@@ -166,7 +200,7 @@ fn read_log(records: &Records) -> Result<Log, Error> {
         if !name.starts_with(ENTRY) {
             break;
         }
-        let entry: Entry<TypeConfig> =
+        let entry: Entry =
             serde_json::from_slice(content).map_err(|_| Error::MissingRecord("a log entry"))?;
         if (first..end).contains(&entry.log_id.index) {
             log.entries.insert(entry.log_id.index, entry);
@@ -199,47 +233,80 @@ impl LogStore {
             mirror: Arc::clone(&machine.mirror),
             snapshot_end: machine.snapshot_end.clone(),
             log: Arc::new(RwLock::new(read_log(records)?)),
+            queue: Arc::default(),
+            flush_result: Arc::new(Mutex::new(Ok(()))),
             view: Arc::clone(&machine.view),
         })
     }
 
     /// Returns the ID of the last entry, even if it has been purged.
-    pub(crate) fn last(&self) -> Option<LogId<u64>> {
+    pub(crate) fn last(&self) -> Option<LogId> {
         let log = self.log.read();
         let last = log.entries.values().next_back().map(|entry| entry.log_id);
         last.or(log.purged)
     }
 
-    /// Returns the stored vote, unless it is the empty placeholder.
-    pub(crate) fn vote(&self) -> Option<Vote<u64>> {
-        self.log.read().vote.filter(|vote| *vote != Vote::default())
+    pub(crate) fn vote(&self) -> Option<Vote> {
+        self.log.read().vote
+    }
+
+    pub(crate) fn is_saving_vote(&self) -> bool {
+        self.log.read().is_saving_vote
+    }
+
+    /// Returns the average duration of recent writes, or zero if there were none.
+    pub(crate) fn sync_time(&self) -> Duration {
+        match self.log.read().sync_time {
+            Some((average, at)) if at.elapsed() < SYNC_TIME_TTL => average,
+            _ => Duration::ZERO,
+        }
     }
 
     /// Stores a vote even if it is lower than the stored one, which an interrupted recovery may
     /// have left.
-    pub(crate) async fn replace_vote(&mut self, vote: &Vote<u64>) -> Result<(), RaftStorageError> {
+    pub(crate) async fn replace_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.log.write().is_saving_vote = true;
+        self.flush().await?;
         self.write(vec![put_record(VOTE_KEY, vote)?]).await?;
-        self.log.write().vote = Some(*vote);
+        let mut log = self.log.write();
+        log.vote = Some(*vote);
+        log.is_saving_vote = false;
         Ok(())
     }
 
-    /// Stores an empty vote if there is none. Otherwise a drive that was offline when the records
-    /// were discarded could bring back an old vote.
-    pub(crate) async fn save_empty_vote(&mut self) -> Result<(), Error> {
-        if self.log.read().vote.is_some() {
-            return Ok(());
+    /// Makes all appended entries durable, and reports the result to Raft.
+    pub(crate) async fn flush(&self) -> io::Result<()> {
+        let mut result = self.flush_result.lock().await;
+        let queue = std::mem::take(&mut *self.queue.lock());
+        if result.is_ok() {
+            let written = self.write_entries(queue.records).await;
+            *result = written.map_err(|error| error.to_string());
         }
-        let saved = self.save_vote(&Vote::default()).await;
-        saved.map_err(|error| Error::Raft(error.to_string()))
+        for callback in queue.callbacks {
+            callback.io_completed(result.clone().map_err(io::Error::other));
+        }
+        result.clone().map_err(io::Error::other)
+    }
+
+    async fn write_entries(&self, records: Vec<(u64, RecordChange)>) -> io::Result<()> {
+        let len = |(_, record): &(u64, RecordChange)| record.content.as_ref().map_or(0, Vec::len);
+        for batch in into_batches(records, len) {
+            let end = batch.last().map_or(0, |(index, _)| index + 1);
+            let mut changes = Vec::from_iter(batch.into_iter().map(|(_, record)| record));
+            changes.push(put_record(END, &end)?);
+            // Other nodes can commit an entry before it is durable here.
+            let committed = self.log.read().committed;
+            if let Some(committed) = committed.filter(|committed| committed.index < end) {
+                changes.push(put_record(COMMITTED_KEY, &committed)?);
+            }
+            self.write(changes).await?;
+        }
+        Ok(())
     }
 
     /// Returns one message's worth of the entries after `after`, up to `applied`. The result is
     /// empty if the log lacks the first of them.
-    pub(crate) fn committed_after(
-        &self,
-        after: u64,
-        applied: LogId<u64>,
-    ) -> Vec<Entry<TypeConfig>> {
+    pub(crate) fn committed_after(&self, after: u64, applied: LogId) -> Vec<Entry> {
         let log = self.log.read();
         // Entries that an installed snapshot has superseded may never have been committed.
         let last = log.entries.get(&applied.index);
@@ -253,11 +320,8 @@ impl LogStore {
     /// Removes entries from the drives, including those that a stale drive brought back.
     ///
     /// `marker` is written first, and invalidates the entries that a crash leaves behind.
-    async fn remove(
-        &self,
-        indexes: RangeInclusive<u64>,
-        marker: RecordChange,
-    ) -> Result<(), RaftStorageError> {
+    async fn remove(&self, indexes: RangeInclusive<u64>, marker: RecordChange) -> io::Result<()> {
+        self.flush().await?;
         let (first, last) = (entry_name(*indexes.start()), entry_name(*indexes.end()));
         let names = self.mirror.lock().await.names_in(&*first..=&*last);
         let remove = |name| RecordChange {
@@ -271,9 +335,12 @@ impl LogStore {
         Ok(())
     }
 
-    async fn write(&self, changes: Vec<RecordChange>) -> Result<(), RaftStorageError> {
+    async fn write(&self, changes: Vec<RecordChange>) -> io::Result<()> {
+        let started = Instant::now();
         let written = mirror::write(&self.mirror, &changes).await;
-        written.map_err(write_failed)
+        let average = (self.sync_time() + started.elapsed()) / 2;
+        self.log.write().sync_time = Some((average, Instant::now()));
+        written.map_err(io::Error::other)
     }
 }
 
@@ -281,7 +348,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<Entry<TypeConfig>>, RaftStorageError> {
+    ) -> io::Result<Vec<Entry>> {
         Ok(self
             .log
             .read()
@@ -291,11 +358,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
             .collect())
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<Entry<TypeConfig>>, RaftStorageError> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        Ok(self.log.read().vote)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let log = self.log.read();
         let entries = log.entries.range(start..end);
         Ok(take_message(entries.map(|(_, entry)| entry)))
@@ -305,7 +372,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, RaftStorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         Ok(LogState {
             last_purged_log_id: self.log.read().purged,
             last_log_id: self.last(),
@@ -316,19 +383,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), RaftStorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         debug_assert!(Some(*vote) >= self.log.read().vote, "stored vote decreases");
         self.replace_vote(vote).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, RaftStorageError> {
-        Ok(self.log.read().vote)
-    }
-
-    async fn save_committed(
-        &mut self,
-        committed: Option<LogId<u64>>,
-    ) -> Result<(), RaftStorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         debug_assert!(
             committed >= self.log.read().committed,
             "committed log ID decreases"
@@ -338,65 +398,55 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, RaftStorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.log.read().committed)
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), RaftStorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<TypeConfig>> + OptionalSend,
+        I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<Entry<TypeConfig>> = entries.into_iter().collect();
-        self.view.check_entries(&entries).map_err(write_failed)?;
+        let entries: Vec<Entry> = entries.into_iter().collect();
+        self.view
+            .check_entries(&entries)
+            .map_err(io::Error::other)?;
         let mut records = Vec::with_capacity(entries.len());
         for entry in &entries {
             let index = entry.log_id.index;
             records.push((index, put_record(&entry_name(index), entry)?));
         }
-        let len = |(_, record): &(u64, RecordChange)| record.content.as_ref().map_or(0, Vec::len);
-        let committed = self.log.read().committed;
-        let mut batches = into_batches(records, len).into_iter().peekable();
-        while let Some(batch) = batches.next() {
-            let end = batch.last().map_or(0, |(index, _)| index + 1);
-            let mut changes: Vec<RecordChange> =
-                batch.into_iter().map(|(_, record)| record).collect();
-            changes.push(put_record(END, &end)?);
-            if let Some(committed) = committed.filter(|_| batches.peek().is_none()) {
-                changes.push(put_record(COMMITTED_KEY, &committed)?);
-            }
-            self.write(changes).await?;
+        let entries = entries.into_iter().map(|entry| (entry.log_id.index, entry));
+        self.log.write().entries.extend(entries);
+        let queued = {
+            let mut queue = self.queue.lock();
+            queue.records.extend(records);
+            queue.callbacks.push(callback);
+            queue.callbacks.len()
+        };
+        if queued == 1 {
+            let store = self.clone();
+            tokio::spawn(async move { store.flush().await });
+        } else if queued > QUEUED_APPENDS_MAX {
+            self.flush().await?;
         }
-        let mut log = self.log.write();
-        for entry in entries {
-            log.entries.insert(entry.log_id.index, entry);
-        }
-        drop(log);
-        callback.log_io_completed(Ok(()));
         Ok(())
     }
 
-    async fn truncate(&mut self, from: LogId<u64>) -> Result<(), RaftStorageError> {
-        self.remove(from.index..=u64::MAX, put_record(END, &from.index)?)
-            .await?;
-        self.log
-            .write()
-            .entries
-            .retain(|index, _| *index < from.index);
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        let end = last.next_index();
+        self.remove(end..=u64::MAX, put_record(END, &end)?).await?;
+        self.log.write().entries.retain(|index, _| *index < end);
         Ok(())
     }
 
-    async fn purge(&mut self, through: LogId<u64>) -> Result<(), RaftStorageError> {
+    async fn purge(&mut self, through: LogId) -> io::Result<()> {
         // openraft purges while the leader's snapshot is still being stored. Wait for it, or a
         // crash would lose both the entries and the snapshot.
         let mut snapshot_end = self.snapshot_end.subscribe();
         let snapshot_end = snapshot_end.wait_for(|end| end.is_none_or(|end| end > through.index));
         if !snapshot_end.await.is_ok_and(|end| end.is_some()) {
-            return Err(write_failed(Error::MissingRecord("its snapshot")));
+            return Err(io::Error::other(Error::MissingRecord("its snapshot")));
         }
         self.remove(0..=through.index, put_record(PURGED_KEY, &through)?)
             .await?;
@@ -462,7 +512,7 @@ impl StateMachine {
     }
 
     /// See [`View::apply_fetched`].
-    pub(crate) fn apply_fetched(&self, generation: u16, entries: &[Entry<TypeConfig>]) {
+    pub(crate) fn apply_fetched(&self, generation: u16, entries: &[Entry]) {
         self.view
             .apply_fetched(&self.image.read(), generation, entries);
     }
@@ -488,7 +538,7 @@ impl StateMachine {
     }
 
     /// Returns the last locally applied entry, and the Raft membership at that entry.
-    pub(crate) fn last_applied(&self) -> (Option<LogId<u64>>, Membership<u64, BasicNode>) {
+    pub(crate) fn last_applied(&self) -> (Option<LogId>, Membership) {
         let image = self.image.read();
         (image.last, image.membership.membership().clone())
     }
@@ -497,9 +547,9 @@ impl StateMachine {
     pub(crate) async fn reset_to(
         &mut self,
         state: State,
-        last: LogId<u64>,
-        members: Membership<u64, BasicNode>,
-    ) -> Result<(), RaftStorageError> {
+        last: LogId,
+        members: Membership,
+    ) -> io::Result<()> {
         let image = StateImage {
             state,
             last: Some(last),
@@ -507,12 +557,19 @@ impl StateMachine {
             dedup: DedupTable::default(),
         };
         *self.image.write() = image;
-        self.take_snapshot().await.map(drop).map_err(write_failed)
+        self.take_snapshot()
+            .await
+            .map(drop)
+            .map_err(io::Error::other)
     }
 
     /// See [`Mirror::advance_to_generation`].
     pub(crate) async fn advance_to_generation(&self, generation: u16) {
         self.mirror.lock().await.advance_to_generation(generation);
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
     }
 
     /// Fails the writes that wait for drives. No snapshot is written after this returns.
@@ -522,22 +579,54 @@ impl StateMachine {
         drop(self.snapshot_lock.lock().await);
     }
 
-    /// Durably records whether this node must catch up before it votes.
-    pub(crate) async fn save_joining(&self, is_joining: bool) -> Result<(), Error> {
-        self.save_join_state(u8::from(is_joining)).await
+    /// Durably records whether this node must catch up with a new generation before it votes.
+    pub(crate) async fn save_rejoining(&self, is_rejoining: bool) -> Result<(), Error> {
+        self.save_record(REJOINING_KEY, vec![u8::from(is_rejoining)])
+            .await
     }
 
-    /// Durably records that this joining node has seen an existing Raft group.
+    /// Durably records that this empty node has seen an existing Raft group.
     pub(crate) async fn save_seen_cluster(&self) -> Result<(), Error> {
-        self.save_join_state(JOINING_EXISTING_CLUSTER).await
+        self.save_record(SEEN_CLUSTER_KEY, Vec::new()).await
     }
 
-    async fn save_join_state(&self, join_state: u8) -> Result<(), Error> {
-        let marker = RecordChange {
-            name: JOIN_STATE.to_owned(),
-            content: Some(vec![join_state]),
+    /// Generates and durably records the ID of a new installation.
+    pub(crate) async fn create_member(&self, node: u64) -> Result<MemberId, Error> {
+        let member = MemberId::generate(node)?;
+        self.save_record(MEMBER_KEY, member.0.to_string().into())
+            .await?;
+        Ok(member)
+    }
+
+    async fn save_record(&self, name: &str, content: Vec<u8>) -> Result<(), Error> {
+        let record = RecordChange {
+            name: name.to_owned(),
+            content: Some(content),
         };
-        mirror::write(&self.mirror, &[marker]).await
+        mirror::write(&self.mirror, &[record]).await
+    }
+
+    /// Returns the committed membership, as of the last entry that the view includes.
+    pub(crate) fn membership(&self) -> Membership {
+        self.view.membership(&self.image.read())
+    }
+
+    /// Applies entries of the local log, and publishes the result.
+    pub(crate) fn apply_entries(&self, entries: &[Entry]) -> Vec<ApplyResult> {
+        let mut image = self.image.write();
+        let mut results = Vec::new();
+        for entry in entries {
+            results.push(apply_checked(&mut image, entry));
+            let len = entry_len(entry);
+            self.schedule.send_modify(|it| it.record_entry(len));
+        }
+        let published = self.view.position();
+        self.view.update_from_local(&image);
+        debug_assert!(
+            self.view.position() >= published,
+            "view reverts to an older state"
+        );
+        results
     }
 
     /// Copies missing records to every drive that responds. Returns the drives with a complete
@@ -553,18 +642,20 @@ impl StateMachine {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, RaftStorageError> {
+    type SnapshotData = EncodedSnapshot;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         // Raft ignores a snapshot that is no newer than its last one, and keeps the log.
         let empty = |_| EncodedSnapshot::new(SnapshotMeta::default(), &[]);
         let stored = self.take_snapshot().await.or_else(empty);
         stored
             .map(EncodedSnapshot::into_snapshot)
-            .map_err(write_failed)
+            .map_err(io::Error::other)
     }
 }
 
 /// Applies an entry of the local log, with debug assertions on the state transition.
-fn apply_checked(image: &mut StateImage, entry: &Entry<TypeConfig>) -> ApplyResult {
+fn apply_checked(image: &mut StateImage, entry: &Entry) -> ApplyResult {
     let index = entry.log_id.index;
     let level = image.state.format_level;
     debug_assert!(
@@ -586,76 +677,80 @@ fn apply_checked(image: &mut StateImage, entry: &Entry<TypeConfig>) -> ApplyResu
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotData = EncodedSnapshot;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(
-        &mut self,
-    ) -> Result<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>), RaftStorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         let image = self.image.read();
         Ok((image.last, image.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>, RaftStorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<TypeConfig>> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut image = self.image.write();
-        let mut results = Vec::new();
-        for entry in entries {
-            results.push(apply_checked(&mut image, &entry));
-            let len = entry_len(&entry);
-            self.schedule.send_modify(|it| it.record_entry(len));
+        let (entries, responders): (Vec<_>, Vec<_>) = entries.try_collect().await?;
+        for (result, responder) in zip(self.apply_entries(&entries), responders) {
+            if let Some(responder) = responder {
+                responder.send(result);
+            }
         }
-        let published = self.view.position();
-        self.view.update_from_local(&image);
-        debug_assert!(
-            self.view.position() >= published,
-            "view reverts to an older state"
-        );
-        Ok(results)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
         self.clone()
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotData>, RaftStorageError> {
-        Ok(Box::new(SnapshotData::Receiving(Cursor::default())))
-    }
-
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta<u64, BasicNode>,
-        snapshot: Box<SnapshotData>,
-    ) -> Result<(), RaftStorageError> {
-        let installed = self.install(meta.clone(), snapshot.into_bytes()).await;
+        _: &SnapshotMeta,
+        snapshot: EncodedSnapshot,
+    ) -> io::Result<()> {
+        let installed = self.install(snapshot).await;
         if let Err(error) = &installed {
             self.view.report_too_new(error);
             self.snapshot_end.send_replace(None);
         }
-        installed.map_err(write_failed)
+        installed.map_err(io::Error::other)
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> Result<Option<Snapshot<TypeConfig>>, RaftStorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         Ok(self.snapshot().map(EncodedSnapshot::into_snapshot))
     }
 }
 
-/// Whether the node must catch up before it votes: it has no records, or lost them and has not
-/// caught up since.
-pub(crate) fn needs_join(records: &Records) -> bool {
-    let is_marked = records.get(JOIN_STATE).is_some_and(|marker| *marker != [0]);
-    is_marked || records.keys().all(|name| name == JOIN_STATE)
+/// What the records show about a node's place in the Raft group.
+#[derive(Default)]
+pub(crate) struct Installation {
+    member: Option<MemberId>,
+    /// Whether the node has log entries or a snapshot.
+    pub(crate) has_log: bool,
+    /// Whether a recovery has superseded the log, and the node has not caught up since.
+    pub(crate) is_rejoining: bool,
+    /// Whether the node saw an existing Raft group while it was empty.
+    pub(crate) has_seen_cluster: bool,
 }
 
-/// Whether the records are those of a joining node that has seen an existing Raft group.
-pub(crate) fn knows_existing_cluster(records: &Records) -> bool {
-    records
-        .get(JOIN_STATE)
-        .is_some_and(|marker| *marker == [JOINING_EXISTING_CLUSTER])
+impl Installation {
+    pub(crate) fn read(records: &Records) -> Result<Self, Error> {
+        Ok(Self {
+            member: read_record(records, MEMBER_KEY)?,
+            has_log: records
+                .keys()
+                .any(|name| name == SNAPSHOT || name.starts_with(ENTRY)),
+            is_rejoining: records
+                .get(REJOINING_KEY)
+                .is_some_and(|marker| *marker != [0]),
+            has_seen_cluster: records.contains_key(SEEN_CLUSTER_KEY),
+        })
+    }
+
+    /// Returns the member ID of `node`, or `None` if it needs a new one.
+    pub(crate) fn member(&self, node: u64) -> Option<MemberId> {
+        let member = self.member.or(self.has_log.then_some(MemberId(node)));
+        member.filter(|member| member.node() == node)
+    }
 }
 
 /// Estimates how many bytes of JSON [`open`] decodes.

@@ -6,23 +6,25 @@
 //! old generation and are rejected (see `request_handler.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drive::Drive;
 use futures_util::future::{BoxFuture, join_all};
+use openraft::RaftLogReader;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
-use openraft::{BasicNode, CommittedLeaderId, LogId, Membership, RaftLogReader, Vote};
 use types::Epoch;
 
 use crate::error::Error;
+use crate::member::{MemberId, is_quorum};
 use crate::mirror::{Mirror, MirrorScan, PeerFallback};
-use crate::raft::{LogStore, StateMachine, needs_join, open};
+use crate::raft::{Installation, LogStore, Membership, StateMachine, Vote, log_id, open};
 use crate::record_cipher::StateCipher;
 use crate::secret::ClusterSecret;
 use crate::state::State;
-use crate::transport::{GenerationTransport, RaftClient, RaftRequest, RaftResponse, RaftTransport};
+use crate::transport::{
+    GenerationTransport, PeerRaftStatus, RaftClient, RaftRequest, RaftResponse, RaftTransport,
+};
 
 /// A node picks a generation equal to its ID modulo this value, so that this many nodes can recover
 /// independently without picking the same one.
@@ -55,58 +57,22 @@ pub enum RecoveryCheckError {
     NoLocalState,
 }
 
-/// The Raft status that a node reports.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PeerRaftStatus {
-    /// Whether it is allowed to vote.
-    pub(crate) can_vote: bool,
-    /// Whether it can read every log entry that it has acknowledged.
-    pub(crate) has_log: bool,
-    /// Whether it won the last election that it knows of.
-    pub(crate) is_leader: bool,
-    generation: u16,
-    pub(crate) last: Option<LogId<u64>>,
-    /// The voters known to it: two sets during joint consensus.
-    pub(crate) voters: Vec<BTreeSet<u64>>,
+/// Returns the status of `member`, unless its node did not respond or is another installation.
+pub(crate) fn status_of(
+    nodes: &BTreeMap<u64, PeerRaftStatus>,
+    member: MemberId,
+) -> Option<&PeerRaftStatus> {
+    nodes
+        .get(&member.node())
+        .filter(|status| status.member == member)
 }
 
-impl PeerRaftStatus {
-    /// Converts the response of `node` to [`RaftRequest::Status`].
-    pub(crate) fn from_response(node: u64, reply: RaftResponse) -> Option<Self> {
-        let RaftResponse::Status {
-            can_vote,
-            has_log,
-            generation,
-            last,
-            vote,
-            voters,
-            ..
-        } = reply
-        else {
-            return None;
-        };
-        let is_for_node = |vote: Vote<u64>| vote.leader_id().voted_for() == Some(node);
-        Some(Self {
-            can_vote,
-            has_log,
-            is_leader: vote.is_some_and(|vote| vote.is_committed() && is_for_node(vote)),
-            generation,
-            last,
-            voters,
-        })
-    }
-}
-
-/// Whether these peers can replicate the state to an empty node: they can elect a leader, or they
-/// are half of the voters and already include one.
+/// Whether these peers can elect a leader, which can then add an empty node.
 pub(crate) fn can_supply_state(peers: &BTreeMap<u64, PeerRaftStatus>) -> bool {
-    let can_vote = |node: &&u64| peers.get(node).is_some_and(|status| status.can_vote);
-    peers.values().any(|status| {
-        let is_enough = |all: &BTreeSet<u64>| {
-            2 * all.iter().filter(can_vote).count() + usize::from(status.is_leader) > all.len()
-        };
-        status.can_vote && !status.voters.is_empty() && status.voters.iter().all(is_enough)
-    })
+    let can_vote = |voter| status_of(peers, voter).is_some_and(|status| status.can_vote);
+    peers
+        .values()
+        .any(|status| status.can_vote && is_quorum(&status.voters, can_vote))
 }
 
 /// Requests the Raft status of `nodes` concurrently. Nodes that do not respond in time are omitted.
@@ -124,7 +90,12 @@ pub fn query_raft_status(
                     .call(&RaftRequest::Status, time_limit)
                     .await
                     .ok()?;
-                Some((to, PeerRaftStatus::from_response(to, reply)?))
+                match reply {
+                    RaftResponse::Status(status) if status.member.node() == to => {
+                        Some((to, status))
+                    }
+                    _ => None,
+                }
             }
         });
         join_all(requests).await.into_iter().flatten().collect()
@@ -135,11 +106,7 @@ pub fn query_raft_status(
 pub struct LocalRaftState {
     log: LogStore,
     machine: StateMachine,
-    can_vote: bool,
-}
-
-fn raft_error(error: impl Display) -> Error {
-    Error::Raft(error.to_string())
+    installation: Installation,
 }
 
 impl LocalRaftState {
@@ -173,19 +140,24 @@ impl LocalRaftState {
         secret: &ClusterSecret,
         fallback: PeerFallback,
     ) -> Result<Self, Error> {
-        let scan =
-            MirrorScan::read(drives, &BTreeSet::new(), StateCipher::new(secret), fallback).await?;
+        let scan = MirrorScan::read(
+            drives,
+            &BTreeSet::new(),
+            StateCipher::new(secret),
+            fallback,
+            0,
+        )
+        .await?;
         let (mirror, records) = scan.open().await?;
         let (mut log, mut machine) = open(mirror, &records)?;
-        let (last, _) = machine.applied_state().await.map_err(raft_error)?;
+        let (last, _) = machine.applied_state().await.map_err(Error::raft)?;
         let next = last.map_or(0, |last| last.index + 1);
-        let entries = log.try_get_log_entries(next..).await.map_err(raft_error)?;
-        machine.apply(entries).await.map_err(raft_error)?;
-        let can_vote = !needs_join(&records);
+        let entries = log.try_get_log_entries(next..).await.map_err(Error::raft)?;
+        machine.apply_entries(&entries);
         Ok(Self {
             log,
             machine,
-            can_vote,
+            installation: Installation::read(&records)?,
         })
     }
 
@@ -204,7 +176,7 @@ impl LocalRaftState {
             Ok(Self {
                 log,
                 machine,
-                can_vote: false,
+                installation: Installation::default(),
             })
         })
     }
@@ -236,17 +208,18 @@ impl LocalRaftState {
         if let Some((node, _)) = newer {
             return Err(RecoveryCheckError::NewerGeneration(*node));
         }
-        let can_vote = |voter: &&u64| match **voter == local_node {
-            true => self.can_vote,
-            false => peers.get(voter).is_some_and(|status| status.can_vote),
+        let local = self
+            .installation
+            .member(local_node)
+            .filter(|_| !self.installation.is_rejoining);
+        let can_vote = |voter| {
+            Some(voter) == local || status_of(peers, voter).is_some_and(|status| status.can_vote)
         };
         let (last, members) = self.machine.last_applied();
         if members.voter_ids().next().is_none() {
             return Err(RecoveryCheckError::NoLocalState);
         }
-        let is_majority =
-            |voters: &BTreeSet<u64>| 2 * voters.iter().filter(can_vote).count() > voters.len();
-        if members.get_joint_config().iter().all(is_majority) {
+        if is_quorum(members.get_joint_config(), can_vote) {
             return Err(RecoveryCheckError::QuorumAvailable);
         }
         let ahead = peers.iter().find(|(_, status)| status.last > last);
@@ -299,19 +272,20 @@ impl LocalRaftState {
         state.root_votes.reset_after_recovery();
         state.buckets.update_all(|bucket| bucket.deleting = false);
         let first = u64::from(generation) << GENERATION_SHIFT;
-        let last = LogId::new(CommittedLeaderId::new(first, local_node), first);
-        let members = Membership::new(
-            vec![BTreeSet::from([local_node])],
-            BTreeMap::from([(local_node, BasicNode::default())]),
-        );
         self.machine.advance_to_generation(generation).await;
+        let member = match self.installation.member(local_node) {
+            Some(member) => member,
+            None => self.machine.create_member(local_node).await?,
+        };
+        let last = log_id(first, member.0, first);
+        let members = Membership::new_with_defaults(vec![BTreeSet::from([member])], []);
         // Storing the vote alone is harmless. The snapshot is what supersedes the old log.
-        let vote = Vote::new(first, local_node);
-        self.log.replace_vote(&vote).await.map_err(raft_error)?;
+        let vote = Vote::new(first, member);
+        self.log.replace_vote(&vote).await.map_err(Error::raft)?;
         let result = self.machine.reset_to(state, last, members).await;
-        result.map_err(raft_error)?;
-        self.log.purge(last).await.map_err(raft_error)?;
-        self.machine.save_joining(false).await?;
+        result.map_err(Error::raft)?;
+        self.log.purge(last).await.map_err(Error::raft)?;
+        self.machine.save_rejoining(false).await?;
         Ok(generation)
     }
 }

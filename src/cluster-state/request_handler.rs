@@ -5,21 +5,43 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use openraft::error::RaftError;
-use openraft::raft::{AppendEntriesRequest, InstallSnapshotRequest};
-use openraft::{Entry, Raft, Vote};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use proto::raft::{Request, Response};
 use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::handle::ClusterState;
-use crate::raft::TypeConfig;
-use crate::transport::{RaftRequest, RaftResponse};
+use crate::raft::{Entry, TypeConfig, Vote};
+use crate::snapshot::{EncodedSnapshot, offload};
+use crate::transport::{PeerRaftStatus, RaftRequest, RaftResponse, SnapshotChunk};
 
 /// How long a handler waits for Raft before it fails the request.
 const HANDLER_TIMEOUT: Duration = Duration::from_secs(3);
 const INSTALLING: &str = "this node is installing a snapshot";
+const TOO_FEW_DRIVES: &str = "too few drives to store the cluster state";
 const NOT_LEADER: &str = "this node is not the Raft leader";
+
+/// The chunks of the leader's snapshot that have arrived.
+#[derive(Default)]
+pub(crate) struct IncomingSnapshot {
+    checksum: String,
+    image: Vec<u8>,
+}
+
+impl IncomingSnapshot {
+    /// Adds a chunk. Returns the image after the last one.
+    fn push(&mut self, chunk: &SnapshotChunk) -> Result<Option<Vec<u8>>, Error> {
+        if chunk.offset == 0 {
+            self.checksum.clone_from(&chunk.checksum);
+            self.image.clear();
+        }
+        if chunk.checksum != self.checksum || chunk.offset != self.image.len() {
+            return Err(Error::Rejected("chunk does not continue the snapshot"));
+        }
+        self.image.extend_from_slice(&chunk.data);
+        Ok(chunk.is_last.then(|| std::mem::take(self).image))
+    }
+}
 
 impl ClusterState {
     /// Handles a request from node `from`, which the caller must have authenticated.
@@ -44,20 +66,43 @@ impl ClusterState {
         let malformed = || Error::Rejected("malformed request");
         let generation = u16::try_from(*request.generation_mut()).map_err(|_| malformed())?;
         let request = RaftRequest::decode(request).ok_or_else(malformed)?;
+        self.check_raft_rpc(from, &request)?;
         self.check_generation(generation, &request).await?;
-        match &request {
-            RaftRequest::Append(append) => {
-                self.confirm_leader(from, append.vote, generation).await?
-            }
-            RaftRequest::Snapshot(chunk) => {
-                self.confirm_leader(from, chunk.vote, generation).await?
-            }
-            _ => {}
-        }
         let reply = self.dispatch(from, request).await?;
         reply
             .encode()
             .map_err(|error| Error::Raft(error.to_string()))
+    }
+
+    /// Checks the sender and recipient of a request from a leader or candidate, and that Raft can
+    /// process it.
+    fn check_raft_rpc(&self, from: u64, request: &RaftRequest) -> Result<(), Error> {
+        let (recipient, vote) = match request {
+            RaftRequest::Append(to, append) => (to, append.vote),
+            RaftRequest::Snapshot(to, chunk) => (to, chunk.vote),
+            RaftRequest::Vote(..) | RaftRequest::PreVote(..) if !self.can_vote() => {
+                return Err(Error::Rejected(
+                    "this node cannot vote until it has caught up",
+                ));
+            }
+            RaftRequest::Vote(to, request) | RaftRequest::PreVote(to, request) => {
+                (to, request.vote)
+            }
+            _ => return Ok(()),
+        };
+        // In the first two cases Raft is blocked, so requests would pile up in its queue.
+        let reason = if self.machine.lacks_drives() {
+            TOO_FEW_DRIVES
+        } else if self.is_installing.load(Ordering::SeqCst) {
+            INSTALLING
+        } else if *recipient != self.member {
+            "the request is for another installation of this node"
+        } else if vote.leader_id.node_id.node() != from {
+            "vote does not belong to the sender"
+        } else {
+            return Ok(());
+        };
+        Err(Error::Rejected(reason))
     }
 
     /// Rejects requests from another generation, which is a separate Raft group.
@@ -67,15 +112,17 @@ impl ClusterState {
     async fn check_generation(&self, generation: u16, request: &RaftRequest) -> Result<(), Error> {
         let local = self.view().generation;
         match request {
-            RaftRequest::Status | RaftRequest::Image(..) => Ok(()),
+            RaftRequest::Status | RaftRequest::Probe(_) | RaftRequest::Image(..) => Ok(()),
             _ if self.is_detached() && !matches!(request, RaftRequest::WaitApplied(_)) => {
-                Err(Error::Rejected("too few drives to store the cluster state"))
+                Err(Error::Rejected(TOO_FEW_DRIVES))
             }
             _ if generation == local => Ok(()),
             _ if generation < local => Err(Error::Rejected(
                 "sender's generation was superseded by a recovery",
             )),
-            RaftRequest::Append(_) | RaftRequest::Snapshot(_) => self.rejoin_after_recovery().await,
+            RaftRequest::Append(..) | RaftRequest::Snapshot(..) => {
+                self.rejoin_after_recovery().await
+            }
             _ => Err(Error::Rejected(
                 "this node has not joined the sender's generation yet",
             )),
@@ -83,46 +130,28 @@ impl ClusterState {
     }
 
     async fn dispatch(&self, from: u64, request: RaftRequest) -> Result<RaftResponse, Error> {
-        let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
+        let time_limit = self.scaled(HANDLER_TIMEOUT);
         Ok(match request {
-            // Raft is blocked, so these requests would pile up in its queue.
-            RaftRequest::Append(_)
-            | RaftRequest::Vote(_)
-            | RaftRequest::Snapshot(_)
-            | RaftRequest::Propose(_)
-            | RaftRequest::Barrier
-                if self.machine.lacks_drives() =>
-            {
-                return Err(Error::Rejected("too few drives to store the cluster state"));
+            RaftRequest::Propose(_) | RaftRequest::Barrier if self.machine.lacks_drives() => {
+                return Err(Error::Rejected(TOO_FEW_DRIVES));
             }
-            RaftRequest::Append(_) | RaftRequest::Vote(_) | RaftRequest::Snapshot(_)
-                if self.is_installing.load(Ordering::SeqCst) =>
-            {
-                return Err(Error::Rejected(INSTALLING));
-            }
-            RaftRequest::Append(request) => {
-                check_vote_sender(&request.vote, from)?;
-                let appended = self.raft.append_entries(request).await;
-                RaftResponse::Append(appended.map_err(|error| failed(&error))?)
-            }
-            RaftRequest::Vote(request) => {
-                check_vote_sender(&request.vote, from)?;
-                if self.is_joining.load(Ordering::SeqCst) {
-                    return Err(Error::Rejected(
-                        "this node cannot vote until it has caught up",
-                    ));
-                }
+            RaftRequest::Append(_, request) => RaftResponse::Append(self.append(request).await?),
+            RaftRequest::Vote(_, request) => {
                 let voted = self.raft.vote(request).await;
-                RaftResponse::Vote(voted.map_err(|error| failed(&error))?)
+                RaftResponse::Vote(voted.map_err(Error::raft)?)
             }
-            RaftRequest::Snapshot(request) => {
-                check_vote_sender(&request.vote, from)?;
-                self.receive_snapshot(request).await?
+            RaftRequest::PreVote(_, request) => {
+                let voted = self.raft.pre_vote(request).await;
+                RaftResponse::Vote(voted.map_err(Error::raft)?)
             }
+            RaftRequest::Snapshot(_, chunk) => {
+                RaftResponse::Snapshot(self.receive_snapshot(chunk).await?)
+            }
+            RaftRequest::Probe(process) => RaftResponse::Probe(self.probe_response(from, process)),
             RaftRequest::Propose(command) => {
-                let written = timeout(HANDLER_TIMEOUT, self.write_local(command)).await;
-                let written = written.map_err(|error| failed(&error))?;
-                let applied = written.map_err(|error| failed(&error))?;
+                let written = timeout(time_limit, self.write_local(command)).await;
+                let written = written.map_err(Error::raft)?;
+                let applied = written.map_err(Error::raft)?;
                 RaftResponse::Propose(applied.ok_or(Error::Rejected(NOT_LEADER))?)
             }
             RaftRequest::Barrier => {
@@ -130,69 +159,81 @@ impl ClusterState {
                 RaftResponse::Barrier(committed.ok_or(Error::Rejected(NOT_LEADER))?)
             }
             RaftRequest::ProxyPropose(command) => {
-                let written = timeout(HANDLER_TIMEOUT, self.write_at_leader(&command)).await;
-                let written = written.map_err(|error| failed(&error))?;
-                let applied = written.map_err(|error| failed(&error))?;
+                let written = timeout(time_limit, self.write_at_leader(&command)).await;
+                let written = written.map_err(Error::raft)?;
+                let applied = written.map_err(Error::raft)?;
                 RaftResponse::Propose(applied.ok_or(Error::NoMajority)?)
             }
             RaftRequest::ProxyBarrier => {
-                let committed = timeout(HANDLER_TIMEOUT, self.read_index_from_leader()).await;
+                let committed = timeout(time_limit, self.read_index_from_leader()).await;
                 RaftResponse::Barrier(committed.ok().flatten().ok_or(Error::NoMajority)?)
             }
             RaftRequest::FetchCommitted(after) => {
                 RaftResponse::FetchCommitted(self.committed_entries_after(after)?)
             }
             RaftRequest::WaitApplied(index) => {
-                let result = timeout(HANDLER_TIMEOUT, self.wait_applied(index)).await;
-                result.map_err(|error| failed(&error))?;
+                let result = timeout(time_limit, self.wait_applied(index)).await;
+                result.map_err(Error::raft)?;
                 RaftResponse::WaitApplied
             }
-            RaftRequest::Status => self.status_response(),
+            RaftRequest::Status => RaftResponse::Status(self.status()),
             RaftRequest::Image(kind, offset) => {
                 RaftResponse::Image(self.image_chunk(kind, offset).await?)
             }
         })
     }
 
-    /// Passes a chunk of the leader's snapshot to Raft.
-    ///
-    /// openraft sends no heartbeats during a transfer. If this node started an election, it would
-    /// depose the leader and restart the transfer, so the election timer is held back.
-    async fn receive_snapshot(
+    async fn append(
         &self,
-        chunk: InstallSnapshotRequest<TypeConfig>,
-    ) -> Result<RaftResponse, Error> {
-        let vote = chunk.vote;
-        reset_election_timer(&self.raft, vote).await;
-        let received = if !chunk.done {
-            self.raft.install_snapshot(chunk).await
-        } else if self.is_installing.swap(true, Ordering::SeqCst) {
-            return Err(Error::Rejected(INSTALLING));
-        } else {
-            let (raft, is_installing) = (self.raft.clone(), Arc::clone(&self.is_installing));
-            // A task, so that the timer is enabled again even if the request is cancelled.
-            let install = tokio::spawn(async move {
-                raft.runtime_config().tick(false);
-                let installed = raft.install_snapshot(chunk).await;
-                reset_election_timer(&raft, vote).await;
-                raft.runtime_config().tick(true);
-                is_installing.store(false, Ordering::SeqCst);
-                installed
-            });
-            install.await.map_err(Error::snapshot)?
-        };
-        match received {
-            Ok(response) => Ok(RaftResponse::Snapshot(Ok(response))),
-            Err(RaftError::APIError(error)) => Ok(RaftResponse::Snapshot(Err(error))),
-            Err(error) => Err(Error::Raft(error.to_string())),
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<AppendResult<TypeConfig>, Error> {
+        let result = self
+            .raft
+            .append_entries(request)
+            .await
+            .map_err(Error::raft)?;
+        if !matches!(result, Err(AppendError::HigherVote(_))) {
+            self.election_timer.lock().record_leader();
         }
+        Ok(result)
     }
 
-    pub(crate) fn status_response(&self) -> RaftResponse {
+    /// Collects a chunk of the leader's snapshot, and installs the snapshot after the last one.
+    /// Returns this node's vote.
+    async fn receive_snapshot(&self, chunk: SnapshotChunk) -> Result<Vote, Error> {
+        if let Some(newer) = self.log.vote().filter(|vote| *vote > chunk.vote) {
+            return Ok(newer);
+        }
+        self.election_timer.lock().record_leader();
+        let Some(image) = self.incoming_snapshot.lock().push(&chunk)? else {
+            return Ok(chunk.vote);
+        };
+        let encode = move || EncodedSnapshot::new(chunk.meta, &image);
+        let snapshot = offload(chunk.offset, encode).await?;
+        if snapshot.checksum != chunk.checksum {
+            return Err(Error::Rejected("snapshot does not match its checksum"));
+        }
+        if self.is_installing.swap(true, Ordering::SeqCst) {
+            return Err(Error::Rejected(INSTALLING));
+        }
+        let (raft, is_installing) = (self.raft.clone(), Arc::clone(&self.is_installing));
+        // A task, so that the flag is cleared even if the request is cancelled.
+        let install = tokio::spawn(async move {
+            let installed = raft
+                .install_full_snapshot(chunk.vote, snapshot.into_snapshot())
+                .await;
+            is_installing.store(false, Ordering::SeqCst);
+            installed.map_err(Error::raft)
+        });
+        Ok(install.await.map_err(Error::snapshot)??.vote)
+    }
+
+    pub(crate) fn status(&self) -> PeerRaftStatus {
         if let Some(detached) = &self.detached {
             let image = detached.image.as_ref();
             let voters = image.map(|it| it.membership.membership().get_joint_config());
-            return RaftResponse::Status {
+            return PeerRaftStatus {
+                member: self.member,
                 // The offline drives may hold a log, so the peers must not start a new one.
                 bootstrapped: true,
                 can_vote: false,
@@ -203,46 +244,26 @@ impl ClusterState {
                 voters: voters.cloned().unwrap_or_default(),
             };
         }
-        let can_vote = !self.is_joining.load(Ordering::SeqCst);
+        let can_vote = self.can_vote();
         // Entry 0 lists the initial voters. Any later entry was written by a leader.
         let last = self.log.last();
-        let members = Arc::clone(&self.raft.metrics().borrow().membership_config);
-        RaftResponse::Status {
-            bootstrapped: last.is_some_and(|last| last.index > 0),
+        PeerRaftStatus {
+            member: self.member,
+            bootstrapped: last.is_some_and(|last| last.index > 0)
+                || self.has_seen_cluster.load(Ordering::SeqCst),
             can_vote,
             has_log: can_vote,
             generation: self.view().generation,
             last,
             vote: self.log.vote(),
-            voters: members.membership().get_joint_config().clone(),
+            voters: self.voter_sets(),
         }
     }
 
-    fn committed_entries_after(&self, after: u64) -> Result<Vec<Entry<TypeConfig>>, Error> {
+    fn committed_entries_after(&self, after: u64) -> Result<Vec<Entry>, Error> {
         let (applied, _) = self.machine.last_applied();
         let entries = applied.map(|applied| self.log.committed_after(after, applied));
         let entries = entries.filter(|entries| !entries.is_empty());
         entries.ok_or(Error::Rejected("this node does not have the next entry"))
-    }
-}
-
-/// Delivers an empty heartbeat in the name of the leader that holds `vote`.
-async fn reset_election_timer(raft: &Raft<TypeConfig>, vote: Vote<u64>) {
-    let heartbeat = AppendEntriesRequest {
-        vote,
-        prev_log_id: None,
-        entries: Vec::new(),
-        leader_commit: None,
-    };
-    // The response to the chunk reports an outdated vote or a stopped Raft.
-    let _ = raft.append_entries(heartbeat).await;
-}
-
-/// Checks that the sender campaigns or leads under its own node ID.
-fn check_vote_sender(vote: &Vote<u64>, from: u64) -> Result<(), Error> {
-    if vote.leader_id().voted_for() == Some(from) {
-        Ok(())
-    } else {
-        Err(Error::Rejected("vote does not belong to the sender"))
     }
 }

@@ -3,24 +3,19 @@
 //! Above format level 1, `"level" ‖ level (1 byte)` comes first. A release can therefore recognise
 //! a newer snapshot without knowing its encoding.
 
-use std::io::{self, Cursor, Read, SeekFrom, Write};
-use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 use drive::{FormatLevel, TooNew};
 use flate2::Compression;
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
-use openraft::storage::Snapshot;
-use openraft::{BasicNode, SnapshotMeta};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite, ReadBuf};
 
 use crate::error::Error;
 use crate::format_level::SUPPORTED_LEVEL;
-use crate::raft::TypeConfig;
+use crate::raft::{Snapshot, SnapshotMeta};
 use crate::view::StateImage;
 
 /// JSON up to this many bytes is neither compressed nor processed on a separate thread.
@@ -128,19 +123,23 @@ pub(crate) fn json_len(encoded: &[u8]) -> usize {
 /// An encoded snapshot. Clones share their bytes.
 #[derive(Clone)]
 pub(crate) struct EncodedSnapshot {
-    pub(crate) meta: SnapshotMeta<u64, BasicNode>,
+    pub(crate) meta: SnapshotMeta,
     /// What the drives store: `meta` as one line of JSON, followed by `image`.
     pub(crate) record: Bytes,
     /// The encoded [`StateImage`].
     pub(crate) image: Bytes,
+    /// The [`checksum`] of `image`. Two nodes may encode one state differently, and a receiver must
+    /// not mix their bytes.
+    pub(crate) checksum: String,
 }
 
 impl EncodedSnapshot {
-    pub(crate) fn new(meta: SnapshotMeta<u64, BasicNode>, image: &[u8]) -> Result<Self, Error> {
+    pub(crate) fn new(meta: SnapshotMeta, image: &[u8]) -> Result<Self, Error> {
         let line = serde_json::to_vec(&meta).map_err(Error::snapshot)?;
         let record = Bytes::from([&line[..], b"\n", image].concat());
         Ok(Self {
             meta,
+            checksum: checksum(image),
             image: record.slice(line.len() + 1..),
             record,
         })
@@ -148,12 +147,9 @@ impl EncodedSnapshot {
 
     pub(crate) fn build(image: &StateImage) -> Result<Self, Error> {
         let encoded = encode(image, image.state.format_level)?;
-        // Two nodes may encode one image differently. A receiver must not mix their bytes.
-        let snapshot_id = format!("{:016x}-{}", image.index(), blake3::hash(&encoded));
         let meta = SnapshotMeta {
             last_log_id: image.last,
             last_membership: image.membership.clone(),
-            snapshot_id,
         };
         Self::new(meta, &encoded)
     }
@@ -162,7 +158,7 @@ impl EncodedSnapshot {
         /// The first format: one document, with each byte of the image as a number.
         #[derive(Deserialize)]
         struct Document {
-            meta: SnapshotMeta<u64, BasicNode>,
+            meta: SnapshotMeta,
             image: Vec<u8>,
         }
         let Some(end) = record.iter().position(|byte| *byte == b'\n') else {
@@ -171,82 +167,22 @@ impl EncodedSnapshot {
         };
         Ok(Self {
             meta: serde_json::from_slice(&record[..end]).map_err(Error::snapshot)?,
+            checksum: checksum(&record[end + 1..]),
             image: record.slice(end + 1..),
             record,
         })
     }
 
-    pub(crate) fn into_snapshot(self) -> Snapshot<TypeConfig> {
+    pub(crate) fn into_snapshot(self) -> Snapshot {
         Snapshot {
-            meta: self.meta,
-            snapshot: Box::new(SnapshotData::Complete(Cursor::new(self.image))),
+            meta: self.meta.clone(),
+            snapshot: self,
         }
     }
 }
 
-/// An encoded image as Raft sends and receives it. Sending does not copy the whole image.
-pub(crate) enum SnapshotData {
-    Complete(Cursor<Bytes>),
-    Receiving(Cursor<Vec<u8>>),
-}
-
-impl SnapshotData {
-    pub(crate) fn into_bytes(self) -> Bytes {
-        match self {
-            Self::Complete(cursor) => cursor.into_inner(),
-            Self::Receiving(cursor) => cursor.into_inner().into(),
-        }
-    }
-}
-
-impl AsyncRead for SnapshotData {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Complete(cursor) => Pin::new(cursor).poll_read(context, buffer),
-            Self::Receiving(cursor) => Pin::new(cursor).poll_read(context, buffer),
-        }
-    }
-}
-
-impl AsyncSeek for SnapshotData {
-    fn start_seek(self: Pin<&mut Self>, position: SeekFrom) -> io::Result<()> {
-        match self.get_mut() {
-            Self::Complete(cursor) => Pin::new(cursor).start_seek(position),
-            Self::Receiving(cursor) => Pin::new(cursor).start_seek(position),
-        }
-    }
-
-    fn poll_complete(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<u64>> {
-        Poll::Ready(Ok(match self.get_mut() {
-            Self::Complete(cursor) => cursor.position(),
-            Self::Receiving(cursor) => cursor.position(),
-        }))
-    }
-}
-
-impl AsyncWrite for SnapshotData {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Poll::Ready(match self.get_mut() {
-            Self::Complete(_) => Err(io::ErrorKind::Unsupported.into()),
-            Self::Receiving(cursor) => Write::write(cursor, bytes),
-        })
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
+fn checksum(image: &[u8]) -> String {
+    blake3::hash(image).to_string()
 }
 
 #[cfg(test)]

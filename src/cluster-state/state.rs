@@ -190,11 +190,22 @@ impl State {
             } => self.present_root(*node, credential, electorate)?,
             Command::RotateRoot(command) => self.rotate_root(index, command)?,
             Command::CreateBucket { name, created_ms } => {
-                self.create_bucket(epoch, name, *created_ms)?
+                self.create_bucket(revision, name, *created_ms)?
             }
             Command::CreateBucketWithLock { name, created_ms } => {
-                self.create_bucket(epoch, name, *created_ms)?;
+                self.create_bucket(revision, name, *created_ms)?;
                 self.update_bucket(name, Bucket::enable_object_lock)?
+            }
+            Command::CreateBucketWithId {
+                name,
+                id,
+                created_ms,
+                object_lock,
+            } => {
+                self.create_bucket(*id, name, *created_ms)?;
+                if *object_lock {
+                    self.update_bucket(name, Bucket::enable_object_lock)?;
+                }
             }
             Command::BeginDeleteBucket { name, id } => self.close_bucket(epoch, name, *id)?,
             Command::EndDeleteBucket {

@@ -2,33 +2,42 @@
 //!
 //! The caller provides delivery and peer authentication through [`RaftTransport`].
 
-use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::error::{
-    Infallible, InstallSnapshotError, NetworkError, PayloadTooLarge, RPCError, RaftError,
-    RemoteError, Unreachable,
-};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
+use bytes::Bytes;
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::v2::RaftNetworkV2;
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
-use openraft::{BasicNode, Entry, LogId, Vote};
+use openraft::{BasicNode, OptionalSend};
+use parking_lot::Mutex;
 use proto::Message;
-use proto::raft::{FetchImageResponse, Request, Response};
+use proto::raft::{FetchImageResponse, ProbeResponse, Request, Response};
 
 use crate::command::Command;
 use crate::dedup::ApplyResult;
 use crate::degraded::ImageKind;
-use crate::raft::TypeConfig;
+use crate::links::Links;
+use crate::member::{MemberId, VoterSets};
+use crate::raft::{Entry, LogId, Snapshot, SnapshotMeta, StateMachine, TypeConfig, Vote};
+use crate::snapshot::EncodedSnapshot;
 
-/// Message size in bytes above which a batch of entries is halved.
+/// Maximum size of the entries in one message, in bytes.
 pub(crate) const MESSAGE_LEN_MAX: usize = 3 << 20;
 /// How long Raft waits before it retries an unreachable node.
 const UNREACHABLE_BACKOFF: Duration = Duration::from_millis(200);
+/// Timeout of a heartbeat or a small append in a fast cluster.
+const APPEND_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a vote request. A late vote still counts, and delays no other request.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The slowest link, in bytes per second, over which large requests do not time out.
+const BANDWIDTH_MIN: u64 = 128 << 10;
+/// Maximum number of snapshot bytes per message.
+const SNAPSHOT_CHUNK_LEN: usize = 512 << 10;
 /// How long a node may take to accept one chunk of a snapshot.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// Additional time per MiB of the snapshot for the last chunk, which triggers the installation.
@@ -89,14 +98,53 @@ impl<G: Fn() -> u16 + Send + Sync + 'static> RaftTransport for GenerationTranspo
     }
 }
 
-/// A request between the nodes of the Raft group.
+/// A part of the leader's snapshot.
+pub(crate) struct SnapshotChunk {
+    pub(crate) vote: Vote,
+    pub(crate) meta: SnapshotMeta,
+    /// See [`EncodedSnapshot::checksum`].
+    pub(crate) checksum: String,
+    pub(crate) offset: usize,
+    pub(crate) data: Bytes,
+    pub(crate) is_last: bool,
+}
+
+/// The Raft status that a node reports.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PeerRaftStatus {
+    pub(crate) member: MemberId,
+    /// Whether it knows that the deployment has had a leader.
+    pub(crate) bootstrapped: bool,
+    /// Whether it is allowed to vote.
+    pub(crate) can_vote: bool,
+    /// Whether it can read every log entry that it has acknowledged.
+    pub(crate) has_log: bool,
+    pub(crate) generation: u16,
+    pub(crate) last: Option<LogId>,
+    pub(crate) vote: Option<Vote>,
+    pub(crate) voters: VoterSets,
+}
+
+impl PeerRaftStatus {
+    /// Whether the node won the last election that it knows of.
+    pub(crate) fn is_leader(&self) -> bool {
+        self.vote
+            .is_some_and(|vote| vote.committed && vote.leader_id.node_id == self.member)
+    }
+}
+
+/// A request between the nodes of the Raft group. A [`MemberId`] names the recipient.
 pub(crate) enum RaftRequest {
     /// Raft's `AppendEntries` RPC.
-    Append(AppendEntriesRequest<TypeConfig>),
+    Append(MemberId, AppendEntriesRequest<TypeConfig>),
     /// Raft's `RequestVote` RPC.
-    Vote(VoteRequest<u64>),
+    Vote(MemberId, VoteRequest<TypeConfig>),
+    /// Asks whether the receiver would grant a vote.
+    PreVote(MemberId, VoteRequest<TypeConfig>),
     /// Raft's `InstallSnapshot` RPC.
-    Snapshot(InstallSnapshotRequest<TypeConfig>),
+    Snapshot(MemberId, SnapshotChunk),
+    /// Tests the link to the process with this ID.
+    Probe(u64),
     /// Forwards a [`Command::Deduplicated`] to the leader.
     Propose(Command),
     /// Requests the leader's commit index.
@@ -117,28 +165,16 @@ pub(crate) enum RaftRequest {
 
 /// The response to the [`RaftRequest`] variant of the same name.
 pub(crate) enum RaftResponse {
-    Append(AppendEntriesResponse<u64>),
-    Vote(VoteResponse<u64>),
-    Snapshot(Result<InstallSnapshotResponse<u64>, InstallSnapshotError>),
+    Append(AppendResult<TypeConfig>),
+    Vote(VoteResponse<TypeConfig>),
+    Snapshot(Vote),
+    Probe(ProbeResponse),
     Propose(ApplyResult),
     Barrier(u64),
-    FetchCommitted(Vec<Entry<TypeConfig>>),
+    FetchCommitted(Vec<Entry>),
     WaitApplied,
     Image(FetchImageResponse),
-    Status {
-        /// Whether the node's Raft group has ever had a leader.
-        bootstrapped: bool,
-        /// Whether the node is allowed to vote.
-        can_vote: bool,
-        /// Whether the node can read every log entry that it has acknowledged.
-        has_log: bool,
-        generation: u16,
-        last: Option<LogId<u64>>,
-        /// The node's stored vote. `None` if it never had one, or lost it.
-        vote: Option<Vote<u64>>,
-        /// The voters known to the node: two sets during joint consensus.
-        voters: Vec<BTreeSet<u64>>,
-    },
+    Status(PeerRaftStatus),
 }
 
 /// A client for one peer.
@@ -153,7 +189,7 @@ fn unexpected_response() -> RaftTransportError {
 }
 
 impl RaftClient {
-    /// Sends a request and waits for the response.
+    /// Sends a request and waits for the response. The time limit grows with the size of entries.
     pub(crate) async fn call(
         &self,
         request: &RaftRequest,
@@ -162,103 +198,179 @@ impl RaftClient {
         let encode_error =
             |error: serde_json::Error| RaftTransportError::Unreachable(error.to_string());
         let request = request.encode().map_err(encode_error)?;
-        self.send(request, time_limit).await
-    }
-
-    async fn send(
-        &self,
-        request: Request,
-        time_limit: Duration,
-    ) -> Result<RaftResponse, RaftTransportError> {
+        let len = match &request {
+            Request::AppendEntries(append) => append.encoded_len(),
+            Request::Propose(propose) => propose.encoded_len(),
+            _ => 0,
+        };
+        let time_limit = time_limit + transfer_time(len);
         let reply = self.transport.call(self.to, request, time_limit).await?;
         RaftResponse::decode(reply).ok_or_else(unexpected_response)
     }
 }
 
+/// Returns the time that a request may take for sending `len` bytes.
+fn transfer_time(len: usize) -> Duration {
+    Duration::from_millis(len as u64 * 1000 / BANDWIDTH_MIN)
+}
+
 /// Creates the clients that openraft uses.
-pub(crate) struct RaftClientFactory(pub(crate) Arc<dyn RaftTransport>);
+#[derive(Clone)]
+pub(crate) struct MemberNetwork {
+    pub(crate) transport: Arc<dyn RaftTransport>,
+    pub(crate) links: Arc<Mutex<Links>>,
+    pub(crate) machine: StateMachine,
+}
 
-impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
-    type Network = RaftClient;
-
-    async fn new_client(&mut self, target: u64, _node: &BasicNode) -> RaftClient {
-        RaftClient {
-            transport: Arc::clone(&self.0),
-            to: target,
+impl MemberNetwork {
+    pub(crate) fn new(transport: Arc<dyn RaftTransport>, machine: StateMachine) -> Self {
+        let view = Arc::clone(&machine.view);
+        let transport = GenerationTransport::new(transport, move || view.state().generation);
+        Self {
+            transport: Arc::new(transport),
+            links: Arc::default(),
+            machine,
         }
     }
 }
 
-type RaftRpcError<E> = RPCError<u64, BasicNode, RaftError<u64, E>>;
+impl RaftNetworkFactory<TypeConfig> for MemberNetwork {
+    type Network = MemberClient;
 
-fn to_rpc_error<E: std::error::Error>(error: RaftTransportError) -> RaftRpcError<E> {
-    match &error {
-        RaftTransportError::Unreachable(_) => RPCError::Unreachable(Unreachable::new(&error)),
-        RaftTransportError::NoResponse(_) => RPCError::Network(NetworkError::new(&error)),
+    async fn new_client(&mut self, to: MemberId, _node: &BasicNode) -> MemberClient {
+        let network = self.clone();
+        MemberClient { network, to }
     }
 }
 
-impl RaftNetwork<TypeConfig> for RaftClient {
+/// Sends the requests of a leader or candidate to one member.
+///
+/// It ignores the deadlines that openraft suggests, which equal the heartbeat interval.
+pub(crate) struct MemberClient {
+    network: MemberNetwork,
+    to: MemberId,
+}
+
+impl MemberClient {
+    /// Sends a request, unless this node must not lead. Its followers then elect another leader.
+    async fn call(
+        &self,
+        request: RaftRequest,
+        time_limit: Duration,
+    ) -> Result<RaftResponse, Unreachable<TypeConfig>> {
+        let MemberNetwork {
+            transport,
+            links,
+            machine,
+        } = &self.network;
+        if links.lock().is_isolated || machine.lacks_drives() {
+            return Err(Unreachable::from_string(
+                "this node is giving up the leadership",
+            ));
+        }
+        let time_limit = links.lock().scale(time_limit);
+        let client = RaftClient {
+            transport: Arc::clone(transport),
+            to: self.to.node(),
+        };
+        let response = client.call(&request, time_limit).await;
+        response.map_err(|error| Unreachable::new(&error))
+    }
+
+    async fn request_vote(
+        &self,
+        request: RaftRequest,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        match self.call(request, VOTE_TIMEOUT).await? {
+            RaftResponse::Vote(response) => Ok(response),
+            _ => Err(Unreachable::new(&unexpected_response()).into()),
+        }
+    }
+
+    /// Sends a snapshot in chunks, and returns the receiver's vote.
+    async fn send_snapshot(
+        &self,
+        vote: Vote,
+        snapshot: EncodedSnapshot,
+    ) -> Result<Vote, Unreachable<TypeConfig>> {
+        let mut offset = 0;
+        loop {
+            let end = snapshot.image.len().min(offset + SNAPSHOT_CHUNK_LEN);
+            let is_last = end == snapshot.image.len();
+            let mut time_limit = SNAPSHOT_CHUNK_TIMEOUT;
+            if is_last {
+                time_limit +=
+                    INSTALL_TIMEOUT_PER_MIB * u32::try_from(end >> 20).unwrap_or(u32::MAX);
+            }
+            let chunk = SnapshotChunk {
+                vote,
+                meta: snapshot.meta.clone(),
+                checksum: snapshot.checksum.clone(),
+                offset,
+                data: snapshot.image.slice(offset..end),
+                is_last,
+            };
+            match self
+                .call(RaftRequest::Snapshot(self.to, chunk), time_limit)
+                .await?
+            {
+                RaftResponse::Snapshot(current) if is_last || current > vote => return Ok(current),
+                RaftResponse::Snapshot(_) => offset = end,
+                _ => return Err(Unreachable::new(&unexpected_response())),
+            }
+        }
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for MemberClient {
+    type SnapshotData = EncodedSnapshot;
+
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, RaftRpcError<Infallible>> {
-        let entries = request.entries.len() as u64;
-        let message = RaftRequest::Append(request)
-            .encode()
-            .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
-        if let Request::AppendEntries(append) = &message
-            && append.encoded_len() > MESSAGE_LEN_MAX
-            && entries > 1
+        _: RPCOption,
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        match self
+            .call(RaftRequest::Append(self.to, request), APPEND_TIMEOUT)
+            .await?
         {
-            return Err(PayloadTooLarge::new_entries_hint(entries / 2).into());
-        }
-        match self.send(message, option.hard_ttl()).await {
-            Ok(RaftResponse::Append(response)) => Ok(response),
-            Ok(_) => Err(to_rpc_error(unexpected_response())),
-            Err(error) => Err(to_rpc_error(error)),
+            RaftResponse::Append(response) => Ok(response),
+            _ => Err(Unreachable::new(&unexpected_response()).into()),
         }
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        request: InstallSnapshotRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<u64>, RaftRpcError<InstallSnapshotError>> {
-        let mut time_limit = SNAPSHOT_CHUNK_TIMEOUT;
-        if request.done {
-            let mebibytes = u32::try_from(request.offset >> 20).unwrap_or(u32::MAX);
-            time_limit += INSTALL_TIMEOUT_PER_MIB * mebibytes;
-        }
-        let request = RaftRequest::Snapshot(request);
-        match self.call(&request, time_limit.min(option.hard_ttl())).await {
-            Ok(RaftResponse::Snapshot(Ok(response))) => Ok(response),
-            Ok(RaftResponse::Snapshot(Err(error))) => Err(RPCError::RemoteError(RemoteError::new(
-                self.to,
-                RaftError::APIError(error),
-            ))),
-            Ok(_) => Err(to_rpc_error(unexpected_response())),
-            Err(error) => Err(to_rpc_error(error)),
+        vote: Vote,
+        snapshot: Snapshot,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            biased;
+            closed = cancel => Err(closed.into()),
+            vote = self.send_snapshot(vote, snapshot.snapshot) => Ok(SnapshotResponse::new(vote?)),
         }
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<u64>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<u64>, RaftRpcError<Infallible>> {
-        match self
-            .call(&RaftRequest::Vote(request), option.hard_ttl())
-            .await
-        {
-            Ok(RaftResponse::Vote(response)) => Ok(response),
-            Ok(_) => Err(to_rpc_error(unexpected_response())),
-            Err(error) => Err(to_rpc_error(error)),
-        }
+        request: VoteRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.request_vote(RaftRequest::Vote(self.to, request)).await
     }
 
-    fn backoff(&self) -> Backoff {
-        Backoff::new(std::iter::repeat(UNREACHABLE_BACKOFF))
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        _: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.request_vote(RaftRequest::PreVote(self.to, request))
+            .await
+    }
+
+    fn backoff(&self) -> Option<Backoff> {
+        Some(Backoff::new(std::iter::repeat(UNREACHABLE_BACKOFF)))
     }
 }

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use drive::TooNew;
-use openraft::{BasicNode, Entry, EntryPayload, LogId, StoredMembership};
+use openraft::EntryPayload;
 use parking_lot::{Mutex, RwLock};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -15,15 +15,15 @@ use crate::command::Command;
 use crate::dedup::{ApplyResult, DedupTable, Outcome};
 use crate::error::Error;
 use crate::format_level::check_entry;
-use crate::raft::TypeConfig;
+use crate::raft::{Entry, LogId, Membership, StoredMembership};
 use crate::state::State;
 
 /// The contents of the state machine after a log entry, as stored in a snapshot.
 #[derive(Clone, Serialize, Deserialize, Default)]
 pub(crate) struct StateImage {
     pub(crate) state: State,
-    pub(crate) last: Option<LogId<u64>>,
-    pub(crate) membership: StoredMembership<u64, BasicNode>,
+    pub(crate) last: Option<LogId>,
+    pub(crate) membership: StoredMembership,
     #[serde(default)]
     #[serde(rename = "answered")]
     pub(crate) dedup: DedupTable,
@@ -31,7 +31,7 @@ pub(crate) struct StateImage {
 
 impl StateImage {
     /// Applies the next entry.
-    pub(crate) fn apply(&mut self, entry: &Entry<TypeConfig>) -> ApplyResult {
+    pub(crate) fn apply(&mut self, entry: &Entry) -> ApplyResult {
         let (index, outcome) = (entry.log_id.index, Outcome::Applied);
         self.last = Some(entry.log_id);
         match &entry.payload {
@@ -96,7 +96,7 @@ impl View {
     }
 
     /// Fails, and asks the node to stop, if a received entry is too new.
-    pub(crate) fn check_entries(&self, entries: &[Entry<TypeConfig>]) -> Result<(), Error> {
+    pub(crate) fn check_entries(&self, entries: &[Entry]) -> Result<(), Error> {
         let checked = entries.iter().try_for_each(check_entry);
         checked
             .map_err(Error::from)
@@ -137,15 +137,10 @@ impl View {
 
     /// Applies committed entries from a peer, if they belong to the view's generation and continue
     /// it without a gap.
-    pub(crate) fn apply_fetched(
-        &self,
-        local: &StateImage,
-        generation: u16,
-        entries: &[Entry<TypeConfig>],
-    ) {
+    pub(crate) fn apply_fetched(&self, local: &StateImage, generation: u16, entries: &[Entry]) {
         let mut fetched = self.fetched.lock();
         let visible = fetched.as_ref().unwrap_or(local);
-        let next = |entry: &Entry<TypeConfig>| entry.log_id.index == visible.index() + 1;
+        let next = |entry: &Entry| entry.log_id.index == visible.index() + 1;
         let first = entries.iter().position(next);
         let Some(first) = first.filter(|_| visible.state.generation == generation) else {
             return;
@@ -155,6 +150,9 @@ impl View {
         }
         let image = fetched.get_or_insert_with(|| local.clone());
         for entry in entries.iter().skip(first) {
+            if entry.log_id.index != image.index() + 1 {
+                break;
+            }
             image.apply(entry);
         }
         self.publish(image);
@@ -175,6 +173,17 @@ impl View {
         (visible.index(), visible.state.clone())
     }
 
+    /// Returns the Raft membership that belongs to the published state.
+    pub(crate) fn membership(&self, local: &StateImage) -> Membership {
+        let fetched = self.fetched.lock();
+        fetched
+            .as_ref()
+            .unwrap_or(local)
+            .membership
+            .membership()
+            .clone()
+    }
+
     fn publish(&self, image: &StateImage) {
         *self.state.write() = Arc::new(image.state.clone());
         self.applied.send_replace(image.index());
@@ -183,13 +192,12 @@ impl View {
 
 #[cfg(test)]
 mod tests {
-    use openraft::CommittedLeaderId;
-
     use super::*;
+    use crate::raft::log_id;
 
-    fn entry(index: u64) -> Entry<TypeConfig> {
+    fn entry(index: u64) -> Entry {
         Entry {
-            log_id: LogId::new(CommittedLeaderId::new(1, 1), index),
+            log_id: log_id(1, 1, index),
             payload: EntryPayload::Normal(Command::CreateBucket {
                 name: format!("bucket-{index}"),
                 created_ms: 1,
@@ -210,7 +218,7 @@ mod tests {
             "gaps and other generations must be ignored"
         );
         view.apply_fetched(&local, 0, &[entry(1), entry(2)]);
-        view.apply_fetched(&local, 0, &[entry(2), entry(3)]);
+        view.apply_fetched(&local, 0, &[entry(2), entry(3), entry(5)]);
         for index in 1..=4 {
             local.apply(&entry(index));
             view.update_from_local(&local);

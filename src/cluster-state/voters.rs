@@ -3,35 +3,36 @@
 //! Nodes without records bootstrap a group only if a majority of the initial voters is empty and
 //! they have never seen a node with an existing group.
 //!
-//! A node that starts later, or lost its records, is *joining*. It accepts entries only from a
-//! leader that other nodes confirm, and votes only after it has caught up. Otherwise it could
-//! contradict a vote or acknowledgement that it has lost.
+//! A node that starts later, or lost its records, is a new installation with a new [`MemberId`].
+//! The leader adds it as a learner, and then moves its predecessor's vote to it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::future::{BoxFuture, join_all};
-use futures_util::stream::FuturesUnordered;
-use openraft::{BasicNode, ChangeMembers, LogId, Vote};
+use futures_util::future::BoxFuture;
+use openraft::{BasicNode, ChangeMembers};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
 use crate::handle::{ClusterState, ClusterStateConfig, NodeConfig};
+use crate::member::MemberId;
 use crate::recovery::{can_supply_state, query_raft_status};
-use crate::transport::{RaftRequest, RaftResponse};
+use crate::transport::PeerRaftStatus;
 
 /// Maximum number of voters; the other nodes are learners. More voters would slow down commits and
 /// add little safety.
 const VOTERS_MAX: usize = 7;
 /// Timeout of a status request.
-const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an empty node leaves the bootstrap to each one with a lower number. Concurrent
+/// bootstraps are safe, but cost an election.
+const BOOTSTRAP_STAGGER: Duration = Duration::from_secs(2);
 /// Delay between attempts to join.
 const JOIN_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Interval at which the leader checks whether the membership must change.
-const RECONCILE_INTERVAL: Duration = Duration::from_millis(500);
+const RECONCILE_INTERVAL: Duration = Duration::from_millis(250);
 /// Timeout of a membership change.
 const RECONCILE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of entries by which a learner may lag when it is promoted.
@@ -50,8 +51,8 @@ pub(crate) async fn wait_for_peer_quorum(config: &ClusterStateConfig) {
              remove a decommissioned pool one node at a time"
         }
         false => {
-            "too many local drives are new. If this applies to most nodes, run `sarsen \
-             cluster-state recover` or `restore`"
+            "too many local drives are new or outdated. If this applies to most nodes, run \
+             `sarsen cluster-state recover` or `restore`"
         }
     };
     let mut peers: Vec<u64> = config.nodes.keys().copied().collect();
@@ -74,23 +75,19 @@ pub(crate) async fn wait_for_peer_quorum(config: &ClusterStateConfig) {
 /// Joins this node to the Raft group, then manages the membership whenever it is the leader.
 pub(crate) async fn membership_loop(cluster_state: Weak<ClusterState>) {
     let mut offline = OfflineSince::new();
-    loop {
-        let Some(cluster_state) = cluster_state.upgrade() else {
-            return;
-        };
+    let mut can_bootstrap_since = None;
+    while let Some(cluster_state) = cluster_state.upgrade() {
         offline = cluster_state.update_offline(&offline);
-        let delay = if cluster_state.is_joining.load(Ordering::SeqCst) {
-            if let Err(error) = cluster_state.try_join().await {
+        let delay = if cluster_state.log.last().is_none() || !cluster_state.can_vote() {
+            if let Err(error) = cluster_state.try_join(&mut can_bootstrap_since).await {
                 tracing::warn!(%error, "failed to join the Raft group; retrying");
             }
             JOIN_RETRY_DELAY
         } else {
+            let time_limit = cluster_state.scaled(RECONCILE_TIMEOUT);
             if cluster_state.is_leader()
-                && let Ok(Err(error)) = timeout(
-                    RECONCILE_TIMEOUT,
-                    cluster_state.reconcile_membership(&offline),
-                )
-                .await
+                && let Ok(Err(error)) =
+                    timeout(time_limit, cluster_state.reconcile_membership(&offline)).await
             {
                 tracing::warn!(%error, "failed to change the Raft membership; retrying");
             }
@@ -104,14 +101,26 @@ pub(crate) async fn membership_loop(cluster_state: Weak<ClusterState>) {
 /// The offline nodes, and when each was first seen offline.
 type OfflineSince = BTreeMap<u64, Instant>;
 
-/// What a joining node concludes from the status of its peers.
-enum Discovery {
-    /// A Raft group already exists.
-    ExistingCluster,
-    /// A majority of the initial voters has no records.
-    CanBootstrap,
-    /// Too few nodes responded to decide.
-    TooFewResponses,
+/// Returns the first members of a new group, if a majority of the `initial_voters` has responded.
+///
+/// Two nodes may obtain different results. Their quorums still overlap, because both sets have one
+/// member for each node, and a placeholder never votes.
+fn founding_members(
+    initial_voters: &BTreeSet<u64>,
+    nodes: &BTreeMap<u64, PeerRaftStatus>,
+) -> Option<BTreeMap<MemberId, BasicNode>> {
+    let present = initial_voters
+        .iter()
+        .filter(|node| nodes.contains_key(node));
+    let member = |node: &u64| {
+        let member = nodes.get(node).map(|status| status.member);
+        (
+            member.unwrap_or(MemberId::placeholder(*node)),
+            BasicNode::default(),
+        )
+    };
+    (2 * present.count() > initial_voters.len())
+        .then(|| initial_voters.iter().map(member).collect())
 }
 
 impl ClusterState {
@@ -162,13 +171,12 @@ impl ClusterState {
     }
 
     /// Makes one attempt to join or bootstrap the Raft group.
-    async fn try_join(&self) -> Result<(), Error> {
-        let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
-        let is_initialized = self.raft.is_initialized().await;
-        if is_initialized.map_err(|error| failed(&error))? {
+    async fn try_join(&self, can_bootstrap_since: &mut Option<Instant>) -> Result<(), Error> {
+        if !self.can_vote() {
             // A leader is replicating to this node. After a barrier, it has every committed entry.
             if self.barrier().await.is_ok() {
-                self.enable_voting().await?;
+                self.machine.save_rejoining(false).await?;
+                self.is_rejoining.store(false, Ordering::SeqCst);
             }
             return Ok(());
         }
@@ -176,24 +184,43 @@ impl ClusterState {
         if !initial_voters.contains(&self.node) || self.has_seen_cluster.load(Ordering::SeqCst) {
             return Ok(());
         }
-        match self.discover_cluster(&initial_voters).await {
+        // Only initial voters count toward the majority, but any node may hold a state that they
+        // lost.
+        let nodes = self.survey().await;
+        if nodes.values().any(|status| status.bootstrapped) {
             // Persist this: the node with the state may be stopped next for a forced recovery, and
             // this one must not bootstrap meanwhile.
-            Discovery::ExistingCluster => {
-                self.machine.save_seen_cluster().await?;
-                self.has_seen_cluster.store(true, Ordering::SeqCst);
+            self.machine.save_seen_cluster().await?;
+            self.has_seen_cluster.store(true, Ordering::SeqCst);
+        } else if let Some(members) = founding_members(&initial_voters, &nodes) {
+            let goes_first = |(node, status): &(&u64, &PeerRaftStatus)| {
+                **node < self.node || status.last.is_some()
+            };
+            let delay = nodes
+                .iter()
+                .filter(goes_first)
+                .map(|_| BOOTSTRAP_STAGGER)
+                .sum();
+            let since = can_bootstrap_since.get_or_insert_with(Instant::now);
+            if since.elapsed() >= delay && self.log.vote().is_none() && !self.is_isolated() {
+                self.raft.initialize(members).await.map_err(Error::raft)?;
             }
-            Discovery::CanBootstrap => {
-                self.enable_voting().await?;
-                let members = initial_voters
-                    .iter()
-                    .map(|node| (*node, BasicNode::default()));
-                let initialized = self.raft.initialize(members.collect::<BTreeMap<_, _>>());
-                initialized.await.map_err(|error| failed(&error))?;
-            }
-            Discovery::TooFewResponses => {}
         }
         Ok(())
+    }
+
+    /// Whether this node responds to candidates.
+    pub(crate) fn can_vote(&self) -> bool {
+        !self.is_detached() && !self.is_rejoining.load(Ordering::SeqCst)
+    }
+
+    /// Whether this installation is a committed member, and no other one holds the node's vote.
+    pub(crate) fn has_joined(&self) -> bool {
+        let members = self.machine.membership();
+        let is_predecessor = |voter: MemberId| voter.node() == self.node && voter != self.member;
+        self.can_vote()
+            && members.get_node(&self.member).is_some()
+            && !members.voter_ids().any(is_predecessor)
     }
 
     /// Whether a reachable node has a newer generation. If so, changes made in this node's
@@ -201,125 +228,22 @@ impl ClusterState {
     pub fn is_superseded(&self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let local = self.view().generation;
-            let peers = self.nodes.keys().filter(|node| **node != self.node);
-            let newer = join_all(peers.map(|node| async move {
-                let client = self.client(*node);
-                let reply = timeout(STATUS_TIMEOUT, client.call(&RaftRequest::Status, STATUS_TIMEOUT)).await;
-                matches!(reply, Ok(Ok(RaftResponse::Status { generation, .. })) if generation > local)
-            }));
-            newer.await.contains(&true)
+            let nodes = self.survey().await;
+            nodes.values().any(|status| status.generation > local)
         })
     }
 
     /// Stops voting after a forced recovery on another node, until this node has caught up with the
     /// new leader.
     pub(crate) async fn rejoin_after_recovery(&self) -> Result<(), Error> {
-        if !self.is_joining.load(Ordering::SeqCst) {
+        if self.can_vote() && self.log.last().is_some() {
             tracing::warn!(
                 "cluster state was recovered or restored on another node; resynchronizing"
             );
-            self.raft.runtime_config().elect(false);
-            self.machine.save_joining(true).await?;
-            self.is_joining.store(true, Ordering::SeqCst);
+            self.machine.save_rejoining(true).await?;
+            self.is_rejoining.store(true, Ordering::SeqCst);
         }
         Ok(())
-    }
-
-    async fn enable_voting(&self) -> Result<(), Error> {
-        self.raft.runtime_config().elect(true);
-        self.machine.save_joining(false).await?;
-        self.is_joining.store(false, Ordering::SeqCst);
-        Ok(())
-    }
-
-    async fn discover_cluster(&self, initial_voters: &BTreeSet<u64>) -> Discovery {
-        // Only initial voters count toward the majority, but any node may hold a state that they
-        // lost.
-        let peers = self.nodes.keys().filter(|node| **node != self.node);
-        let responses = join_all(peers.map(|node| async move {
-            let client = self.client(*node);
-            let reply = timeout(
-                STATUS_TIMEOUT,
-                client.call(&RaftRequest::Status, STATUS_TIMEOUT),
-            )
-            .await;
-            (initial_voters.contains(node), reply)
-        }));
-        let mut empty_nodes = 1;
-        for (is_initial_voter, reply) in responses.await {
-            match reply {
-                Ok(Ok(RaftResponse::Status {
-                    bootstrapped: true, ..
-                })) => return Discovery::ExistingCluster,
-                Ok(Ok(RaftResponse::Status {
-                    bootstrapped: false,
-                    ..
-                })) if is_initial_voter => empty_nodes += 1,
-                _ => {}
-            }
-        }
-        if empty_nodes > initial_voters.len() / 2 {
-            Discovery::CanBootstrap
-        } else {
-            Discovery::TooFewResponses
-        }
-    }
-
-    /// Checks that a joining node may accept entries from `leader`.
-    ///
-    /// A node that lost its vote may have helped to elect a later leader, and must not help the
-    /// deposed one to commit. Voters confirm the leader by reporting no later vote. The check
-    /// passes once the remaining voters are too few to have elected another leader.
-    pub(crate) async fn confirm_leader(
-        &self,
-        leader: u64,
-        leader_vote: Vote<u64>,
-        leader_generation: u16,
-    ) -> Result<(), Error> {
-        if !self.is_joining.load(Ordering::SeqCst) || self.log.vote().is_some() {
-            return Ok(());
-        }
-        let peers = self.nodes.keys().filter(|node| **node != self.node);
-        let query = |node: &u64| {
-            let (node, client) = (*node, self.client(*node));
-            async move {
-                (
-                    node,
-                    client.call(&RaftRequest::Status, STATUS_TIMEOUT).await,
-                )
-            }
-        };
-        let mut replies: FuturesUnordered<_> = peers.map(query).collect();
-        let (mut voter_sets, mut confirmed_by) = (Vec::new(), BTreeSet::new());
-        while let Some((node, reply)) = replies.next().await {
-            if let Ok(RaftResponse::Status {
-                generation,
-                vote: Some(vote),
-                voters,
-                ..
-            }) = reply
-                && generation == leader_generation
-                && vote.leader_id() <= leader_vote.leader_id()
-            {
-                confirmed_by.insert(node);
-                if node == leader {
-                    voter_sets = voters;
-                }
-            }
-            let are_too_few =
-                |all: &BTreeSet<u64>| 2 * all.difference(&confirmed_by).count() <= all.len();
-            if !voter_sets.is_empty() && voter_sets.iter().all(are_too_few) {
-                return Ok(());
-            }
-        }
-        self.unconfirmed_leader_warning.call_once(|| {
-            tracing::warn!(
-                leader = self.node_address(leader),
-                confirmed_by = ?self.node_addresses(&confirmed_by),
-                "node has no cluster state; waiting for more nodes to confirm the Raft leader"
-            );
-        });
-        Err(Error::Rejected("too few nodes confirm this leader"))
     }
 
     /// Returns a node's address for messages, or its number if it is not configured.
@@ -335,60 +259,95 @@ impl ClusterState {
         nodes.iter().map(|node| self.node_address(*node)).collect()
     }
 
-    /// Makes at most one membership change as the leader: adds a learner, removes departed nodes,
-    /// or changes the voters.
+    /// Returns the installation that responds at a node's address, and whether it can vote.
+    fn installation(&self, node: u64) -> Option<(MemberId, bool)> {
+        if node == self.node {
+            return Some((self.member, true));
+        }
+        self.links.lock().installation(node)
+    }
+
+    /// Makes at most one membership change as the leader: adds new installations as learners,
+    /// removes departed learners, or changes the voters.
     async fn reconcile_membership(&self, offline: &OfflineSince) -> Result<(), Error> {
-        let failed = |error: &dyn std::fmt::Display| Error::Raft(error.to_string());
-        let metrics = self.raft.metrics().borrow().clone();
+        let metrics = self.with_metrics(Clone::clone);
+        let is_settled = metrics.local_committed.is_some_and(|committed| {
+            committed.leader_id == metrics.vote.leader_id
+                && Some(committed) >= *metrics.membership_config.log_id()
+        });
+        if !is_settled {
+            return Ok(());
+        }
         let members = metrics.membership_config.membership();
-        // Finish a joint consensus that was interrupted after its first entry. Until then, every
-        // commit needs a majority of both voter sets.
-        if let [_, goal] = &members.get_joint_config()[..] {
-            let finished = self.raft.change_membership(goal.clone(), true);
-            finished.await.map_err(|error| failed(&error))?;
-            return Ok(());
-        }
-        let unknown = |node: &&u64| members.get_node(node).is_none();
-        if let Some(node) = self.nodes.keys().find(unknown) {
-            let added = self.raft.add_learner(*node, BasicNode::default(), false);
-            added.await.map_err(|error| failed(&error))?;
-            return Ok(());
-        }
-        let voters: BTreeSet<u64> = members.voter_ids().collect();
-        let departed = members.nodes().map(|(node, _)| *node);
-        let departed =
-            departed.filter(|node| self.removed_nodes.contains(node) && !voters.contains(node));
-        let departed: BTreeSet<u64> = departed.collect();
-        if !departed.is_empty() {
-            let removed = self
-                .raft
-                .change_membership(ChangeMembers::RemoveNodes(departed), true);
-            removed.await.map_err(|error| failed(&error))?;
-            return Ok(());
-        }
-        let last = metrics.last_log_index.unwrap_or(0);
-        let progress = metrics.replication.unwrap_or_default();
-        let is_caught_up = |node: &u64| {
-            let matching: Option<LogId<u64>> = progress.get(node).copied().flatten();
-            matching.is_some_and(|matching| matching.index + PROMOTION_LAG_MAX >= last)
+        let voters: BTreeSet<MemberId> = members.voter_ids().collect();
+        let running = || {
+            self.nodes
+                .keys()
+                .filter_map(|node| self.installation(*node))
         };
+        let added: BTreeMap<MemberId, BasicNode> = running()
+            .filter(|(member, _)| members.get_node(member).is_none())
+            .map(|(member, _)| (member, BasicNode::default()))
+            .collect();
+        let has_departed = |learner: &MemberId| {
+            self.removed_nodes.contains(&learner.node())
+                || self
+                    .installation(learner.node())
+                    .is_some_and(|(current, _)| current != *learner)
+        };
+        let departed = BTreeSet::from_iter(members.non_write_voter_ids().filter(has_departed));
+        let change = if let [_, goal] = &members.get_joint_config()[..] {
+            // Finish a joint consensus that was interrupted after its first entry. Until then,
+            // every commit needs a majority of both voter sets.
+            ChangeMembers::ReplaceAllVoters(goal.clone())
+        } else if !added.is_empty() {
+            ChangeMembers::AddNodes(added)
+        } else if !departed.is_empty() {
+            ChangeMembers::RemoveNodes(departed)
+        } else {
+            let last = metrics.last_log_index.unwrap_or(0);
+            let progress = metrics.replication.unwrap_or_default();
+            let is_caught_up = |member: &MemberId| {
+                let matching = progress.get(member).copied().flatten();
+                matching.is_some_and(|matching| matching.index + PROMOTION_LAG_MAX >= last)
+            };
+            let ready = running().filter(|(member, can_vote)| *can_vote && is_caught_up(member));
+            let ready = ready.map(|(member, _)| (member.node(), member)).collect();
+            let next = self.choose_voters(&voters, &ready, offline);
+            if next == voters {
+                return Ok(());
+            }
+            let nodes = next.iter().map(|voter| voter.node()).collect();
+            tracing::info!(voters = ?self.node_addresses(&nodes), "changing Raft voters");
+            ChangeMembers::ReplaceAllVoters(next)
+        };
+        let changed = self.raft.change_membership(change, true).await;
+        changed.map(drop).map_err(Error::raft)
+    }
+
+    /// Returns the next voters, at most one for each node. `ready` has the installations that have
+    /// caught up, by node; each takes over the vote of its predecessor.
+    fn choose_voters(
+        &self,
+        voters: &BTreeSet<MemberId>,
+        ready: &BTreeMap<u64, MemberId>,
+        offline: &OfflineSince,
+    ) -> BTreeSet<MemberId> {
+        let by_node = BTreeMap::from_iter(voters.iter().map(|voter| (voter.node(), *voter)));
+        let nodes = by_node.keys().copied().collect();
         let candidates = self.voter_candidates(|_| true);
-        let mut next = next_voters(&voters, &candidates, is_caught_up);
-        if next == voters && candidates.len() > VOTERS_MAX {
+        let mut next = next_voters(&nodes, &candidates, |node| ready.contains_key(node));
+        if next == nodes && candidates.len() > VOTERS_MAX {
             let is_eligible = |node: &u64| {
                 offline
                     .get(node)
                     .is_none_or(|since| since.elapsed() < VOTER_OFFLINE_MAX)
             };
-            let is_healthy = |node: &u64| !offline.contains_key(node) && is_caught_up(node);
-            next = swap_voter(&voters, &self.voter_candidates(is_eligible), is_healthy);
+            let is_healthy = |node: &u64| !offline.contains_key(node) && ready.contains_key(node);
+            next = swap_voter(&nodes, &self.voter_candidates(is_eligible), is_healthy);
         }
-        if next != voters {
-            tracing::info!(voters = ?self.node_addresses(&next), "changing Raft voters");
-            let changed = self.raft.change_membership(next, true);
-            changed.await.map_err(|error| failed(&error))?;
-        }
-        Ok(())
+        let member_of = |node| ready.get(node).or(by_node.get(node)).copied();
+        next.iter().filter_map(member_of).collect()
     }
 }
 

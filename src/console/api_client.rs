@@ -12,10 +12,9 @@ use http_body_util::BodyExt;
 use iam::{ConsoleRequest, IncomingBody, RequestInfo};
 use s3_types::{Element, ErrorCode, S3Error};
 use serde::{Deserialize, Serialize};
-use server_host::clock_ms;
 use server_http::listen::Caller;
 use sha2::{Digest, Sha256};
-use types::{BucketName, Timestamp};
+use types::BucketName;
 
 use crate::backend::Backend;
 use crate::error::Error;
@@ -168,7 +167,7 @@ impl ApiClient {
             let secret = SecretKey::new(&credentials.secret_key);
             let settings = self.backend.settings();
             let mut signer = Signer::for_service(access_key, secret, &settings.region, service);
-            let now = Timestamp::from_millis(clock_ms());
+            let now = self.backend.now();
             signer.sign(&method, (&path, &query), &mut headers, payload, now);
         }
         let uri = if query.is_empty() {

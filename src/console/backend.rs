@@ -38,6 +38,9 @@ pub trait Backend: Send + Sync {
         caller: Caller,
     ) -> BoxFuture<'_, ConsoleResponse>;
 
+    /// Returns cluster time.
+    fn now(&self) -> types::Timestamp;
+
     /// Returns the current settings.
     fn settings(&self) -> Arc<ApiSettings>;
 

@@ -16,7 +16,6 @@ use http::{HeaderMap, HeaderValue, StatusCode};
 use s3_types::{ErrorCode, S3Error};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use server_host::clock_ms;
 
 use crate::backend::{Backend, CookieKey};
 use crate::error::Error;
@@ -60,7 +59,7 @@ impl CookieJar<'_> {
             decrypt(
                 &parts.collect::<String>(),
                 |id| self.backend.cookie_key(id),
-                clock_ms(),
+                self.backend.now().as_millis(),
             )
         };
         read(SECURE_PREFIX).or_else(|| read("").filter(|_| !self.is_https))
@@ -86,7 +85,10 @@ impl CookieJar<'_> {
             return Err(Error::new(StatusCode::BAD_REQUEST, TOO_LARGE, message));
         }
         let is_secure = self.is_https || base_url.starts_with("https:");
-        let max_age = value.expires_ms().saturating_sub(clock_ms()) / 1000;
+        let max_age = value
+            .expires_ms()
+            .saturating_sub(self.backend.now().as_millis())
+            / 1000;
         let mut rest = text.as_str();
         // Unused parts are deleted, because an earlier value may have been longer.
         for name in self.names::<T>(if is_secure { SECURE_PREFIX } else { "" }) {

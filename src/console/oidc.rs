@@ -9,7 +9,6 @@ use iam::IncomingBody;
 use s3_types::{ErrorCode, S3Error};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use server_host::clock_ms;
 use server_http::console_counters::AuthResult;
 
 use crate::backend::ApiSettings;
@@ -132,7 +131,7 @@ pub(crate) async fn start(
         provider: start.provider,
         request,
         route: start.return_to.strip_prefix("#/").unwrap_or("").to_owned(),
-        expires_ms: clock_ms() + SIGN_IN_TIMEOUT_MS,
+        expires_ms: ctx.cookies().backend.now().as_millis() + SIGN_IN_TIMEOUT_MS,
     };
     let mut response = json_response(&json!({ "url": url }));
     ctx.cookies()

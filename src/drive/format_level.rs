@@ -17,8 +17,10 @@ impl FormatLevel {
     pub const OBJECT_LOCK: Self = Self(3);
     /// Adds foreign versions, the durable queue, bucket notifications and bucket replication.
     pub const DATA_SERVICES: Self = Self(4);
+    /// Adds random bucket IDs.
+    pub const RANDOM_IDS: Self = Self(5);
     /// The highest level that this release can read and write.
-    pub const NEWEST: Self = Self(4);
+    pub const NEWEST: Self = Self(5);
 
     /// Whether this is [`Self::INITIAL`].
     pub fn is_initial(&self) -> bool {

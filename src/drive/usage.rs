@@ -29,6 +29,9 @@ pub struct UsageCounters {
     pub uploads: u64,
     /// Objects by size, and keys by number of versions.
     pub distribution: ObjectDistribution,
+    /// Object versions by their number of parity shards. No setting exceeds a parity of 8, so
+    /// versions with that much are not counted.
+    pub parities: [u64; 8],
 }
 
 /// The usage of a range of buckets, according to the records on one drive.
@@ -52,7 +55,11 @@ impl UsageCounters {
             &mut self.uploads,
         ];
         let ObjectDistribution { sizes, versions } = &mut self.distribution;
-        totals.into_iter().chain(sizes).chain(versions)
+        totals
+            .into_iter()
+            .chain(sizes)
+            .chain(versions)
+            .chain(&mut self.parities)
     }
 
     /// Replaces each counter with `op(counter, other counter)`. With wrapping operations, a value
@@ -111,6 +118,9 @@ impl KeyUsage {
             RecordKind::Object => {
                 self.counters.versions += has_id;
                 self.counters.bytes = self.counters.bytes.wrapping_add(header.size);
+                if let Some(count) = self.counters.parities.get_mut(header.geometry.parity()) {
+                    *count += 1;
+                }
             }
             RecordKind::DeleteMarker => self.counters.delete_markers += 1,
             RecordKind::Tombstone => return,

@@ -1,11 +1,22 @@
 //! Cluster conditions that maintenance depends on and the store does not provide.
 
+use std::sync::Arc;
+
+use cluster_state::{ClusterState, ClusterTime, system_clock};
+use store::ClusterClock;
 use types::Timestamp;
 
-/// Reports clock agreement and client activity across the cluster.
+/// Reports the time and client activity across the cluster.
 pub trait ClusterEnvironment: Send + Sync {
-    /// Returns whether most nodes' clocks roughly agree with the local time `now`.
-    fn is_clock_in_sync(&self, now: Timestamp) -> bool;
+    /// See [`ClusterTime::now`].
+    fn now(&self) -> Timestamp {
+        system_clock()()
+    }
+
+    /// See [`ClusterTime::majority_time`].
+    fn majority_time(&self) -> Option<Timestamp> {
+        Some(self.now())
+    }
 
     /// Returns whether any node is serving a client or recently did. All nodes matter, because they
     /// share the drives.
@@ -16,11 +27,23 @@ pub trait ClusterEnvironment: Send + Sync {
 pub(crate) struct DefaultEnvironment;
 
 impl ClusterEnvironment for DefaultEnvironment {
-    fn is_clock_in_sync(&self, _: Timestamp) -> bool {
-        true
-    }
-
     fn has_active_clients(&self) -> bool {
         true
+    }
+}
+
+/// Supplies the store with the time for retention and expiry.
+pub struct MajorityClock(Arc<ClusterTime>);
+
+impl MajorityClock {
+    /// Creates the clock of a node.
+    pub fn new(cluster_state: &ClusterState) -> Self {
+        Self(Arc::clone(cluster_state.time()))
+    }
+}
+
+impl ClusterClock for MajorityClock {
+    fn majority_time(&self) -> Option<Timestamp> {
+        self.0.majority_time()
     }
 }

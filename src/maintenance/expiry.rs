@@ -1,7 +1,7 @@
 //! Expiry of abandoned multipart uploads.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use store::Store;
 use types::Timestamp;
@@ -16,13 +16,10 @@ pub(crate) async fn run(
     environment: Arc<dyn ClusterEnvironment>,
 ) {
     loop {
-        let now = now();
-        // Do not act on a skewed clock: one that is a day ahead would expire every upload in the
-        // cluster.
-        if !environment.is_clock_in_sync(now) {
+        let Some(now) = environment.majority_time() else {
             config_rx.sleep_for(|config| config.poll_interval).await;
             continue;
-        }
+        };
         let cutoff = expiry_cutoff(now, config_rx.current().upload_max_age);
         match store.multipart().expire(cutoff, now).await {
             Ok(0) => {}
@@ -37,12 +34,6 @@ pub(crate) async fn run(
 fn expiry_cutoff(now: Timestamp, age_max: Duration) -> Timestamp {
     let age = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
     Timestamp::from_millis(now.as_millis().saturating_sub(age))
-}
-
-fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let since = since.unwrap_or_default().as_millis();
-    Timestamp::from_millis(u64::try_from(since).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

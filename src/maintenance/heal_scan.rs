@@ -163,6 +163,9 @@ async fn scan_loop(
             }
         }
         stats.set_heal_complete(schedule.is_heal_complete(store.healer().is_degraded()));
+        if stats.is_heal_complete() {
+            store.healer().clear_under_replicated();
+        }
         sleep(config_rx.current().poll_interval).await;
     }
 }
@@ -207,8 +210,6 @@ async fn yield_to_clients(
 
 #[cfg(test)]
 mod tests {
-    use types::Timestamp;
-
     use super::*;
     use crate::config::MaintenanceConfig;
 
@@ -278,10 +279,6 @@ mod tests {
     struct Clients(bool);
 
     impl ClusterEnvironment for Clients {
-        fn is_clock_in_sync(&self, _: Timestamp) -> bool {
-            true
-        }
-
         fn has_active_clients(&self) -> bool {
             self.0
         }

@@ -50,7 +50,7 @@ pub use buckets::{
     is_bucket_empty, store_versioning, sync_leaseholders,
 };
 pub use config::{MaintenanceConfig, MaintenanceConfigWatch};
-pub use environment::ClusterEnvironment;
+pub use environment::{ClusterEnvironment, MajorityClock};
 pub use heal_job::{HealJob, KeyHealResult};
 pub use lease_allocator::run_lease_allocator;
 pub use lease_renewal::renew_leases;

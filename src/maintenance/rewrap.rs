@@ -54,8 +54,6 @@ pub struct Rewrapper {
     pub fetch_key_setup: Box<dyn Fn(u64) -> BoxFuture<'static, Option<String>> + Send + Sync>,
     /// The rate limit. Jobs use the heal duty cycle.
     pub config_rx: MaintenanceConfigWatch,
-    /// Returns the wall-clock time in milliseconds, for display only.
-    pub clock_ms: fn() -> u64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -137,7 +135,6 @@ fn finalize_progress(mut progress: RewrapProgress, error: Option<String>) -> Rew
 pub fn fail_mismatched_rewraps<'a>(
     cluster_state: &'a ClusterState,
     keyring: &'a Keyring,
-    clock_ms: fn() -> u64,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let node = Some(cluster_state.address()).filter(|it| !it.is_empty());
@@ -157,7 +154,7 @@ pub fn fail_mismatched_rewraps<'a>(
                 "failing re-wrap job: key configuration mismatch"
             );
             let mut progress = finalize_progress(job.progress.clone(), Some(reason));
-            progress.updated_ms = clock_ms();
+            progress.updated_ms = cluster_state.now().as_millis();
             let change = Command::Keys(KeysChange::Advance(id, progress));
             if cluster_state.propose(change).await.is_err() {
                 sleep(POLL_INTERVAL).await;
@@ -304,7 +301,7 @@ impl Rewrapper {
     }
 
     async fn checkpoint(&self, id: u64, mut progress: RewrapProgress) -> Result<(), Error> {
-        progress.updated_ms = (self.clock_ms)();
+        progress.updated_ms = self.cluster_state.now().as_millis();
         let change = KeysChange::Advance(id, progress);
         self.cluster_state.propose(Command::Keys(change)).await?;
         Ok(())

@@ -1,13 +1,14 @@
 //! The scrub, which periodically reads and verifies every shard at a low duty cycle.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use store::{HealDepth, ScanStats, Store};
 use tokio::time::{Instant, sleep};
 use types::Slot;
 
 use crate::config::{MaintenanceConfig, MaintenanceConfigWatch, throttle};
+use crate::environment::ClusterEnvironment;
 use crate::stats::MaintenanceStats;
 
 /// The metadata key under which the drives store the scrub's progress.
@@ -48,7 +49,9 @@ pub(crate) async fn run(
     store: Arc<Store>,
     mut config_rx: MaintenanceConfigWatch,
     stats: Arc<MaintenanceStats>,
+    environment: Arc<dyn ClusterEnvironment>,
 ) {
+    let now = || environment.now().as_secs();
     let saved = store.load_checkpoint(PROGRESS_KEY).await;
     let saved = saved.and_then(|saved| Progress::decode(&saved));
     // A new deployment waits one full interval before its first scrub.
@@ -67,6 +70,10 @@ pub(crate) async fn run(
             config_rx.sleep_for(delay).await;
         }
         scrub(&store, &config_rx, &stats, &mut progress).await;
+        progress = Progress {
+            finished_secs: now(),
+            position: Vec::new(),
+        };
         store.save_checkpoint(PROGRESS_KEY, progress.encode()).await;
     }
 }
@@ -111,10 +118,6 @@ async fn scrub(
         complete = before.complete,
         "scrub finished"
     );
-    *progress = Progress {
-        finished_secs: now(),
-        position: Vec::new(),
-    };
 }
 
 /// Waits until this process holds a lease. A restarted node has none for a few seconds, during
@@ -142,11 +145,6 @@ async fn wait_for_drives(store: &Store, config: MaintenanceConfig, known_offline
 /// back.
 fn time_until_next_scrub(finished_secs: u64, now: u64, interval: Duration) -> Duration {
     interval.saturating_sub(Duration::from_secs(now.saturating_sub(finished_secs)))
-}
-
-fn now() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_secs())
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ impl Maintenance {
         Self::start_with_environment(store, config_rx.into(), Arc::new(DefaultEnvironment))
     }
 
-    /// Like [`Self::start`], but takes clock skew and client activity from `environment`.
+    /// Like [`Self::start`], but takes the time and client activity from `environment`.
     pub fn start_with_environment(
         store: Arc<Store>,
         config_rx: MaintenanceConfigWatch,
@@ -57,9 +57,14 @@ impl Maintenance {
         tasks.spawn(expiry::run(
             Arc::clone(&store),
             config_rx.clone(),
+            Arc::clone(&environment),
+        ));
+        tasks.spawn(scrub::run(
+            store,
+            config_rx,
+            Arc::clone(&stats),
             environment,
         ));
-        tasks.spawn(scrub::run(store, config_rx, Arc::clone(&stats)));
         Self {
             stats,
             up_to_date_drives,
@@ -139,8 +144,10 @@ mod tests {
     }
 
     impl ClusterEnvironment for FakeEnvironment {
-        fn is_clock_in_sync(&self, _: Timestamp) -> bool {
-            self.clock_in_sync.load(Ordering::Relaxed)
+        fn majority_time(&self) -> Option<Timestamp> {
+            self.clock_in_sync
+                .load(Ordering::Relaxed)
+                .then(|| self.now())
         }
 
         fn has_active_clients(&self) -> bool {

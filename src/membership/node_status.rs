@@ -45,8 +45,13 @@ pub struct NodeStatus {
     /// Seconds since its cluster state was last known to be current.
     #[serde(rename = "unheard_s")]
     pub staleness_s: u64,
-    /// Its wall clock at publication, in Unix milliseconds.
-    pub clock_ms: u64,
+    /// The failures of its self-check, each with cause and remedy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub faults: Vec<String>,
+    /// By pool and set: how many fewer drive failures the weakest object in its slots tolerates than
+    /// an object with all its shards. Sets without such objects are omitted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub missing_shards: Vec<((u16, u16), usize)>,
     /// Its configured pools by number, each with a fingerprint of the pool's drives.
     pub pools: BTreeMap<u16, String>,
     /// Its drives.

@@ -1,7 +1,6 @@
 //! Events, in the compact form that the queue stores.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use s3_types::EventName;
 use store::{Change, ChangeKind, ChangeOrigin, EventContext, ObjectMetadata};
@@ -120,12 +119,12 @@ pub(crate) struct Event {
 }
 
 impl Event {
-    pub(crate) fn new(occurrence: &Occurrence<'_>, context: &EventContext) -> Self {
+    pub(crate) fn new(occurrence: &Occurrence<'_>, context: &EventContext, now: Timestamp) -> Self {
         let version = occurrence.header.map(|header| header.version);
         let version = version.filter(|version| *version != VersionId::Null);
         let mut event = Self {
             name: occurrence.name.as_str().to_owned(),
-            time_ms: now().as_millis(),
+            time_ms: now.as_millis(),
             bucket: occurrence.bucket.0.to_owned(),
             sequencer: occurrence.sequence().to_bytes().to_vec(),
             version_id: version.map(|it| it.to_string()).unwrap_or_default(),
@@ -148,11 +147,6 @@ impl Event {
         }
         event
     }
-}
-
-pub(crate) fn now() -> Timestamp {
-    let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);
-    Timestamp::from_millis(u64::try_from(elapsed.unwrap_or_default().as_millis()).unwrap_or(0))
 }
 
 /// Returns the headers that MinIO reports, in its spelling.

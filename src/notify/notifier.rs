@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 use types::BucketId;
 
 use crate::delivery::{Counters, Courier};
-use crate::event::{Event, Occurrence, now};
+use crate::event::{Event, Occurrence};
 use crate::listeners::Listeners;
 use crate::name::TargetName;
 use crate::record::Renderer;
@@ -239,7 +239,7 @@ impl Notifier {
         context: impl Fn() -> EventContext,
     ) {
         let (bucket, key) = (occurrence.bucket.1, occurrence.key);
-        let event = || Event::new(occurrence, &context());
+        let event = || Event::new(occurrence, &context(), self.cluster_state.now());
         let render = || self.renderer.line(&event(), bucket, key);
         self.listeners.publish(occurrence, render);
         for id in matching_targets(rules, occurrence) {
@@ -298,9 +298,12 @@ impl Notifier {
             .unwrap_or_default();
         let courier = target.and_then(ConfiguredTarget::courier);
         let endpoint = courier.map(|it| it.target.config().endpoint().to_owned());
-        let age_ms = stats
-            .oldest
-            .map(|it| now().as_millis().saturating_sub(it.as_millis()));
+        let age_ms = stats.oldest.map(|it| {
+            self.cluster_state
+                .now()
+                .as_millis()
+                .saturating_sub(it.as_millis())
+        });
         let overflow = match limit.when_full {
             WhenFull::Refuse => "reject",
             WhenFull::Drop => "drop",
@@ -356,7 +359,7 @@ impl QueueRules for Notifier {
         };
         let mut payload: Option<Bytes> = None;
         let encode = || {
-            Event::new(&occurrence, change.context)
+            Event::new(&occurrence, change.context, self.cluster_state.now())
                 .encode_to_vec()
                 .into()
         };

@@ -122,6 +122,7 @@ impl raft::Request {
             Self::WaitApplied(request) => &mut request.generation,
             Self::GetStatus(request) => &mut request.generation,
             Self::FetchImage(request) => &mut request.generation,
+            Self::Probe(request) => &mut request.generation,
         }
     }
 }

@@ -47,7 +47,7 @@ impl QueueConsumer for Link {
         Box::pin(async move {
             let request = ReplicationChange::RequestScan {
                 target: self.target,
-                now_ms: crate::now().as_millis(),
+                now_ms: self.services.cluster_state.now().as_millis(),
             };
             self.propose(request).await.is_ok()
         })
@@ -314,7 +314,13 @@ impl Link {
             if stored.encryption.is_some() {
                 return self
                     .remote
-                    .put_attributes(key, &version.id, version, Some(&stored))
+                    .put_attributes(
+                        key,
+                        &version.id,
+                        version,
+                        Some(&stored),
+                        self.services.cluster_state.now(),
+                    )
                     .await;
             }
         }

@@ -44,7 +44,3 @@ pub use failure::Failure;
 pub use replicator::{FetchPeerReports, Replicator, ReplicatorConfig};
 pub use status::{Status, Version, is_selected};
 pub use task::ReplicationRules;
-
-fn now() -> types::Timestamp {
-    s3_client::now()
-}

@@ -119,7 +119,13 @@ impl Link {
             let remote_version = version_of(&replica)?;
             let (version, _) = self.export(source).await?;
             self.remote
-                .put_attributes(key, &remote_version, &version, None)
+                .put_attributes(
+                    key,
+                    &remote_version,
+                    &version,
+                    None,
+                    self.services.cluster_state.now(),
+                )
                 .await?;
             self.count_success(source.key, &id, 0);
             return Ok(remote_version);
@@ -135,7 +141,9 @@ impl Link {
         }
         // S3 rejects a retention that has ended.
         let lock = &mut version.attributes.lock;
-        lock.retention = lock.retention.filter(|it| it.until > crate::now());
+        lock.retention = lock
+            .retention
+            .filter(|it| it.until > self.services.cluster_state.now());
         let read = |range| self.read(&plaintext, range);
         self.remote_key(key).put_plain(&version, &read).await?;
         self.count_success(source.key, &id, header.size);

@@ -111,13 +111,14 @@ impl Remote {
         remote_version: &str,
         version: &ForeignVersion,
         stored: Option<&VersionAttributes>,
+        now: types::Timestamp,
     ) -> Result<(), Error> {
         let (VersionAttributes { tags, lock, .. }, changed) =
             (&version.attributes, version.changed);
         let tag_set = TagSet::new(tags.clone().into_iter().collect(), TagTarget::Object);
         let is_held = lock.legal_hold == Some(true);
         // S3 rejects a retention that has ended.
-        let retention = lock.retention.filter(|it| it.until > crate::now());
+        let retention = lock.retention.filter(|it| it.until > now);
         let updates = [
             (
                 "tagging",

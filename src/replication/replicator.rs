@@ -208,7 +208,10 @@ impl Replicator {
 
     /// Returns this node's counters for the targets of one bucket, or of all.
     pub fn report(&self, bucket: Option<&str>) -> NodeReport {
-        let (state, now) = (self.services.cluster_state.view(), crate::now());
+        let (state, now) = (
+            self.services.cluster_state.view(),
+            self.services.cluster_state.now(),
+        );
         let queues = self.services.store.queue().stats().into_iter();
         let queues: BTreeMap<_, _> = queues.map(|queue| (queue.target.0, queue)).collect();
         let describe = |RunningLink { link, .. }: &RunningLink| {
@@ -286,7 +289,7 @@ impl Replicator {
 impl RunningLink {
     /// On the Raft leader, runs the target's scan, or requests the next one when that is due.
     fn schedule_scan(&mut self, target: &RemoteTarget, is_leader: bool) {
-        let now_ms = crate::now().as_millis();
+        let now_ms = self.link.services.cluster_state.now().as_millis();
         let is_due = |ended_ms: u64| now_ms.saturating_sub(ended_ms) >= SCAN_INTERVAL_MS;
         let scan = target.scan.as_ref();
         let Some(scan) = scan.filter(|scan| is_leader && scan.ended_ms.is_none_or(is_due)) else {

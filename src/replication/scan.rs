@@ -104,7 +104,7 @@ impl Link {
                 sleep(started.elapsed()).await;
             }
         }
-        scan.ended_ms = Some(crate::now().as_millis());
+        scan.ended_ms = Some(self.services.cluster_state.now().as_millis());
         Ok(self.checkpoint(scan).await?)
     }
 

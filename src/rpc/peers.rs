@@ -201,6 +201,11 @@ impl Peers {
         node.is_some_and(|node| node.calls.is_up() && node.round_trip.lock().is_some())
     }
 
+    /// Whether a peer is connected at its last address, because its name does not resolve.
+    pub fn has_unresolved_names(&self) -> bool {
+        self.nodes.values().any(|node| node.control.is_unresolved())
+    }
+
     /// Returns the duration of each node's last status poll by address, or `None` if it failed.
     pub fn round_trip_times(&self) -> BTreeMap<String, Option<Duration>> {
         self.nodes

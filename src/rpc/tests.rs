@@ -374,14 +374,14 @@ async fn incompatible_protocol_version_is_reported() {
         .unwrap();
     tokio::spawn(connection);
     let request = http::Request::post("https://node-2/anything")
-        .header("x-sarsen-protocol-oldest", "6")
-        .header("x-sarsen-protocol", "7")
+        .header("x-sarsen-protocol-oldest", "7")
+        .header("x-sarsen-protocol", "8")
         .body(Body::empty())
         .unwrap();
     let response = sender.send_request(request).await.unwrap();
     let error = Status::from_header_map(response.headers()).unwrap();
     assert_eq!(error.code(), Code::FailedPrecondition);
-    let reason = "incompatible protocols: server supports 5 to 5, caller 6 to 7";
+    let reason = "incompatible protocols: server supports 6 to 6, caller 7 to 8";
     assert_eq!(error.message(), reason);
 }
 

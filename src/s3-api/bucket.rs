@@ -17,7 +17,7 @@ use s3_types::{
     BucketEncryption, BucketTarget, CreateBucket, ErrorCode, EventName, GetAbsentConfiguration,
     ListBuckets, ListedBucket, NewBucket, S3Error, TagSet, TagTarget,
 };
-use types::{BucketId, BucketName, Epoch, Timestamp};
+use types::{BucketName, Epoch, Timestamp};
 
 use crate::error::{map_propose_error, map_store_error};
 use crate::handler::S3Handler;
@@ -93,12 +93,11 @@ pub(crate) async fn create(
     }
     let name = op.bucket.as_str().to_owned();
     let location = format!("/{name}");
-    let created_ms = req.now.as_millis();
-    let command = match with_lock {
-        true => Command::CreateBucketWithLock { name, created_ms },
-        false => Command::CreateBucket { name, created_ms },
-    };
-    let id = BucketId::from_u64(propose(handler, &req, command).await?.as_u64());
+    let principal = req.ctx.principal(&req.state);
+    let id = handler
+        .cluster_state
+        .create_bucket(principal, name, with_lock);
+    let id = id.await.map_err(|error| map_propose_error(&error))?;
     let created = Occurrence::of_bucket(EventName::BucketCreated, (op.bucket.as_str(), id));
     handler
         .notifier

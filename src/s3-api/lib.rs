@@ -31,7 +31,6 @@
 mod archive;
 mod bucket;
 mod bucket_stats;
-mod clock;
 mod copy;
 mod error;
 mod events;

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use cluster_state::Bucket;
 use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
-use types::{BucketId, Timestamp};
-
-use crate::clock::now;
+use tokio::time::Instant;
+use types::BucketId;
 
 /// Writes are summed per interval of this length, to bound memory while usage is not updated,
 /// for example because an erasure set is offline.
-const INTERVAL_MS: u64 = 50;
+const INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns a bucket's usage according to the drives' counters.
 pub type UsageSource = Box<dyn Fn(BucketId) -> ScannedUsage + Send + Sync>;
@@ -23,14 +23,13 @@ pub struct ScannedUsage {
     pub version_bytes: u64,
     /// Bytes in the parts of open multipart uploads.
     pub part_bytes: u64,
-    /// Writes until this time are included.
-    pub until: Timestamp,
+    /// Writes until this time are included. `None` if the usage is from an earlier run.
+    pub until: Option<Instant>,
 }
 
 /// Estimates the usage of buckets with a quota: the last scan, plus this node's writes since.
 pub struct Quotas {
     usage: UsageSource,
-    now: fn() -> Timestamp,
     unscanned: Mutex<BTreeMap<BucketId, UnscannedUsage>>,
 }
 
@@ -38,13 +37,8 @@ pub struct Quotas {
 struct UnscannedUsage {
     /// Bytes reserved by writes in progress.
     in_flight: u64,
-    /// Bytes written since the last scan, by time interval.
-    written: BTreeMap<u64, u64>,
-}
-
-/// Returns the index of the interval that contains `now`.
-fn interval_of(now: Timestamp) -> u64 {
-    now.as_millis() / INTERVAL_MS
+    /// Bytes written since the last scan, by the end of their interval.
+    written: BTreeMap<Instant, u64>,
 }
 
 /// Quota reserved for one write. Dropping it frees the quota, unless the write may have committed.
@@ -60,7 +54,6 @@ impl Quotas {
     pub fn new(usage: UsageSource) -> Self {
         Self {
             usage,
-            now,
             unscanned: Mutex::default(),
         }
     }
@@ -86,7 +79,9 @@ impl Quotas {
         let scanned = usage.version_bytes + usage.part_bytes;
         let mut unscanned = self.unscanned.lock();
         let unscanned = unscanned.entry(bucket.id()).or_default();
-        unscanned.written = unscanned.written.split_off(&interval_of(usage.until));
+        if let Some(until) = usage.until {
+            unscanned.written = unscanned.written.split_off(&until);
+        }
         let written: u64 = unscanned.written.values().sum();
         if size > quota.saturating_sub(scanned + written + unscanned.in_flight) {
             return Err(ErrorCode::XMinioAdminBucketQuotaExceeded.into());
@@ -127,12 +122,14 @@ impl<'a> QuotaReservation<'a> {
 
     fn release(&mut self, is_used: bool) {
         if let Some((bucket, size)) = self.reserved.take() {
-            let now = interval_of((self.quotas.now)());
+            let now = Instant::now();
             let mut unscanned = self.quotas.unscanned.lock();
             let unscanned = unscanned.entry(bucket).or_default();
             unscanned.in_flight -= size;
             if is_used {
-                *unscanned.written.entry(now).or_default() += size;
+                let current = unscanned.written.range(now..).next();
+                let end = current.map_or(now + INTERVAL, |(end, _)| *end);
+                *unscanned.written.entry(end).or_default() += size;
             }
         }
     }
@@ -174,25 +171,20 @@ mod tests {
         state.buckets["abc"].clone()
     }
 
-    /// Returns quotas whose clock is fixed in second 50, and handles to set the scanned bytes and
-    /// the scan time in seconds.
+    /// Returns quotas and handles to set the scanned bytes and the scan time, in seconds from now.
     fn quotas() -> (Quotas, Arc<AtomicU64>, Arc<AtomicU64>) {
         let (scanned, until) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
         let (count, scan_secs) = (Arc::clone(&scanned), Arc::clone(&until));
+        let started = Instant::now();
         let usage = move |_| {
-            let until = Timestamp::from_millis(scan_secs.load(Ordering::Relaxed) * 1000);
+            let until = Some(started + Duration::from_secs(scan_secs.load(Ordering::Relaxed)));
             ScannedUsage {
                 version_bytes: count.load(Ordering::Relaxed),
                 part_bytes: 0,
                 until,
             }
         };
-        let now = || Timestamp::from_millis(50_999);
-        let quotas = Quotas {
-            now,
-            ..Quotas::new(Box::new(usage))
-        };
-        (quotas, scanned, until)
+        (Quotas::new(Box::new(usage)), scanned, until)
     }
 
     fn fits(quotas: &Quotas, bucket: &Bucket, size: u64) -> bool {
@@ -255,7 +247,7 @@ mod tests {
         let quotas = Quotas::new(Box::new(|_| ScannedUsage {
             version_bytes: 30,
             part_bytes: 60,
-            until: Timestamp::from_millis(0),
+            until: None,
         }));
         let bucket = bucket(Some(QUOTA));
         assert!(fits(&quotas, &bucket, 10) && !fits(&quotas, &bucket, 11));

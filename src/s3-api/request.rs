@@ -37,7 +37,6 @@ use self::actions::required_action;
 use self::authorization::{Grant, VersionTarget};
 use self::body::{BodyState, PayloadAuth, RequestBody};
 use self::early_document::EarlyDocument;
-use crate::clock::now;
 use crate::handler::S3Handler;
 
 /// How long an authorization is reused while the cluster state is unchanged, in milliseconds.
@@ -183,7 +182,12 @@ impl S3Request {
     }
 
     fn is_authorization_current(&self, handler: &S3Handler) -> bool {
-        now().as_millis().abs_diff(self.now.as_millis()) < AUTHORIZATION_TTL_MS
+        handler
+            .cluster_state
+            .now()
+            .as_millis()
+            .abs_diff(self.now.as_millis())
+            < AUTHORIZATION_TTL_MS
             && Arc::ptr_eq(&self.state, &handler.cluster_state.view())
     }
 
@@ -208,7 +212,10 @@ impl S3Request {
         op: &Op,
     ) -> Result<Authorization, S3Error> {
         let action = required_action(op).ok_or(ErrorCode::InternalError)?;
-        let (ctx, state) = handler.iam.reauthenticate(&self.ctx, now()).await?;
+        let (ctx, state) = handler
+            .iam
+            .reauthenticate(&self.ctx, handler.cluster_state.now())
+            .await?;
         let grant = authorization::authorize_op(
             handler,
             &ctx,

@@ -22,7 +22,6 @@ use self::keep_alive::with_keep_alive;
 use self::stale::{StaleBucketCheck, is_stale};
 use crate::archive::{snowball, zip};
 use crate::bucket::settings;
-use crate::clock::now;
 use crate::handler::S3Handler;
 use crate::object::{self, attributes, force_delete, foreign, form, lock, tagging};
 use crate::request::body::BodyState;
@@ -105,7 +104,7 @@ impl S3Handler {
         (incoming, body_state): (IncomingBody, &BodyState),
         info: &mut RequestInfo,
     ) -> Result<S3Response, S3Error> {
-        let mut now = now();
+        let mut now = self.cluster_state.now();
         let path = head.uri.path();
         let query = head.uri.query().unwrap_or_default();
         let view = RequestView {
@@ -154,7 +153,10 @@ impl S3Handler {
             _ => request.op.is_listen(),
         };
         if !skips_slot && body_state.admission.acquire_request_slot().await? {
-            (now, is_stale) = (self::now(), stale::is_stale(&self.cluster_state));
+            (now, is_stale) = (
+                self.cluster_state.now(),
+                stale::is_stale(&self.cluster_state),
+            );
             authenticated = authenticate(now).await?;
         }
         let body = (Some(incoming), body_state);

@@ -84,7 +84,9 @@ fn describe_loss(node: &LocalNode, pool: u16, snapshot: &UsageSnapshot) -> Strin
             share(100)
         ),
     ];
-    let usage = snapshot.to_metrics(&state).into_iter();
+    let usage = snapshot
+        .to_metrics(&state, node.cluster_state.now())
+        .into_iter();
     for bucket in usage.flat_map(|usage| usage.buckets) {
         let (name, objects) = (bucket.name, bucket.usage.objects);
         let (lost, bytes) = (share(objects), cli::format_size(share(bucket.usage.bytes)));

@@ -66,6 +66,8 @@ enum BootstrapState {
 
 /// Runs the bootstrap protocol, and responds to joining peers for the lifetime of the process.
 pub(crate) struct Bootstrapper {
+    /// The file that records this node's deployment, for messages.
+    pub(crate) record_path: Option<std::path::PathBuf>,
     node_id: NodeId,
     nodes: BTreeMap<NodeId, String>,
     /// The nodes of the first pool. Other nodes do not vote, because they may be expanding a
@@ -109,6 +111,7 @@ impl Bootstrapper {
             (None, None) => BootstrapState::Voting(storage.acceptor()),
         };
         Ok(Self {
+            record_path: None,
             node_id: node_config.node_id,
             nodes: node_config.nodes.clone(),
             voters: node_config.bootstrap_voters(),
@@ -403,7 +406,10 @@ impl Bootstrapper {
         if let BootstrapState::AwaitingSecret(deployment) = self.state.lock().0 {
             tracing::warn!(
                 %deployment,
-                "this node lacks the drives or the cluster secret of its deployment and will not create another; mount the drives, restore the secret or start an intact node"
+                record = self.record_path.as_ref().and_then(|path| path.to_str()),
+                "this node lacks the drives or the cluster secret of its deployment and will not \
+                 create another; mount the drives, restore the secret or start an intact node; \
+                 to start over with empty drives, remove the record on every node"
             );
         }
         for (node, reason) in denials {

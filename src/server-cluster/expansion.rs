@@ -363,6 +363,7 @@ mod tests {
         };
         let secret = cluster_state::ClusterSecret::from_bytes([7; 32]);
         Topology {
+            record_dir: None,
             deployment,
             secret_location: server_drives::discovery::SecretLocation::Shares,
             required_keys: <_>::default(),

@@ -13,13 +13,11 @@ use placement::LeaseholderId;
 use rpc::{Peers, RpcServer};
 use server_drives::discovery::Topology;
 use server_drives::status::drive_report;
-use server_host::clock_ms;
 use server_http::client_load::ClientLoad;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::ResolvedConfig;
-use crate::clock_skew::SkewMonitor;
 use crate::expansion::{PoolFingerprints, pool_fingerprints};
 use crate::node_ca::CaManager;
 
@@ -34,6 +32,12 @@ const PROPAGATION_DELAY: Duration = Duration::from_millis(700);
 pub trait ServingStatus: Send + Sync {
     /// Returns the heal status of the keys in this node's slots.
     fn heal_status(&self) -> NodeHealStatus;
+
+    /// Returns the failures of this node's self-check.
+    fn faults(&self) -> Vec<String>;
+
+    /// See [`NodeStatus::missing_shards`].
+    fn missing_shards(&self) -> Vec<((u16, u16), usize)>;
 
     /// Returns the earliest certificate expiry, in seconds since the Unix epoch.
     fn certificate_expiry_s(&self) -> Option<u64>;
@@ -99,14 +103,18 @@ impl StatusPublisher {
             format_levels: Some(FormatLevel::INITIAL.0..=FormatLevel::NEWEST.0),
             version: release::VERSION.to_owned(),
             address: address.cloned().unwrap_or_default(),
-            ready: self.is_serving.load(Ordering::Relaxed),
+            ready: self.is_serving.load(Ordering::Relaxed) && !self.cluster_state.is_isolated(),
             lacks_drives: self.cluster_state.lacks_drives(),
             idle: self.load.get().is_none_or(|load| load.is_idle()),
             uptime_s: self.started.elapsed().as_secs(),
             live_nodes: live.map(|member| member.node.as_u64()).collect(),
             applied_index: *self.cluster_state.watch_applied().borrow(),
             staleness_s: self.cluster_state.staleness().as_secs(),
-            clock_ms: clock_ms(),
+            faults: node.as_ref().map(|node| node.faults()).unwrap_or_default(),
+            missing_shards: node
+                .as_ref()
+                .map(|node| node.missing_shards())
+                .unwrap_or_default(),
             pools: self.pools.clone(),
             drives: self
                 .topology
@@ -119,14 +127,13 @@ impl StatusPublisher {
         });
     }
 
-    /// Publishes periodically, and logs clock skew and remote drive failures. Never returns.
+    /// Publishes periodically, and logs remote drive failures. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
         let mut ticks = interval(PUBLISH_INTERVAL);
-        let (mut clocks, mut offline) = (SkewMonitor::default(), BTreeSet::new());
+        let mut offline = BTreeSet::new();
         loop {
             ticks.tick().await;
             self.publish();
-            clocks.check(self.topology.node_id, &self.members);
             let current = self.offline_remote_drives();
             for (peer, position, reason) in current.difference(&offline) {
                 let handle = self.topology.handles().find(|handle| {

@@ -4,9 +4,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Command, CommandError, ProposeError};
+use cluster_state::{ClusterState, CommandError, Principal, ProposeError};
 use futures_util::future::BoxFuture;
-use server_host::clock_ms;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -42,9 +41,9 @@ pub fn create_initial_buckets(node: &StartedNode) -> BoxFuture<'_, ()> {
 }
 
 async fn create_bucket(cluster_state: &ClusterState, path: PathBuf, name: String) {
-    let (directory, created_ms) = (path.display().to_string(), clock_ms());
+    let directory = path.display().to_string();
     match cluster_state
-        .propose(Command::CreateBucket { name, created_ms })
+        .create_bucket(Principal::Administrator, name, false)
         .await
     {
         Ok(_) => tracing::info!(directory, "created bucket for empty directory"),

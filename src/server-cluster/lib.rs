@@ -15,7 +15,6 @@ mod acceptor_storage;
 mod admitted_drives;
 mod bootstrapper;
 mod ca_sync;
-mod clock_skew;
 mod data_loss;
 mod expansion;
 mod forwarding;
@@ -36,7 +35,6 @@ mod services;
 mod single_node;
 mod startup;
 
-pub use clock_skew::clock_matches_majority;
 pub use expansion::drives_known_to_all;
 pub use handle::{ClusterHandle, ServingStatus};
 pub use peer_acceptor::{PeerAcceptor, audit_joins};

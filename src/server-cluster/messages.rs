@@ -12,7 +12,6 @@ use quorum::bootstrap;
 use serde::{Deserialize, Serialize};
 use types::{DeploymentId, NodeId};
 
-use crate::clock_skew::CLOCK_SKEW_MAX;
 use crate::join_log::Denial;
 
 /// The value that the nodes of a new deployment agree on. Not `Debug`, because it holds the secret.
@@ -82,7 +81,7 @@ impl Hello {
             ));
         }
         let skew = Duration::from_millis(self.clock_ms.abs_diff(other.clock_ms));
-        (skew > CLOCK_SKEW_MAX).then(|| {
+        (skew > cluster_state::CLOCK_SKEW_MAX).then(|| {
             let seconds = skew.as_secs();
             format!("has a clock skew of {seconds} s")
         })

@@ -500,6 +500,9 @@ impl StoppedNode {
         let generation = local_state
             .force_new_cluster(self.node_id, state, self.highest_fenced_generation())
             .await?;
+        if let Err(error) = self.topology.reset_position() {
+            tracing::warn!(%error, "failed to remove the Raft position from the state directory");
+        }
         if has_fewer {
             let persisted = persist_pools(&self.topology).await;
             persisted.map_err(StateInitError::from)?;

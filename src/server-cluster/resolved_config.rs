@@ -8,6 +8,7 @@ use types::NodeId;
 use crate::layout::Layout;
 
 /// This node's ID and configuration, renumbered according to the layout.
+#[derive(Clone)]
 pub struct ResolvedConfig {
     /// This node's permanent ID.
     pub node_id: NodeId,

@@ -1,6 +1,6 @@
 //! Adapters that carry Raft, forwarded writes and gossip over node RPC.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -68,11 +68,35 @@ impl RpcHandler<ForwardRequest> for StoreService {
 }
 
 /// Gossip to other nodes.
-pub(crate) struct GossipSender(pub(crate) Arc<Peers>);
+///
+/// Nothing is sent to a peer that cannot call this process. The peer then considers it offline, and
+/// neither waits for it nor confuses it with a machine that has replaced it.
+pub(crate) struct GossipSender {
+    peers: Arc<Peers>,
+    /// Opened later, because it depends on gossip.
+    cluster_state: OnceLock<Weak<ClusterState>>,
+}
+
+impl GossipSender {
+    pub(crate) fn new(peers: &Arc<Peers>) -> Arc<Self> {
+        Arc::new(Self {
+            peers: Arc::clone(peers),
+            cluster_state: OnceLock::new(),
+        })
+    }
+
+    pub(crate) fn follow_probes(&self, cluster_state: &Arc<ClusterState>) {
+        self.cluster_state
+            .get_or_init(|| Arc::downgrade(cluster_state));
+    }
+}
 
 impl GossipOutbox for GossipSender {
     fn send(&self, to: NodeId, message: Bytes) {
-        self.0.send_gossip(to, message);
+        let cluster_state = self.cluster_state.get().and_then(Weak::upgrade);
+        if !cluster_state.is_some_and(|state| state.is_unreachable_from(to.as_u64())) {
+            self.peers.send_gossip(to, message);
+        }
     }
 }
 

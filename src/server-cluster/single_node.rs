@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
-use maintenance::StoreSync;
+use maintenance::{MajorityClock, StoreSync};
 use server_config::Config;
 use server_drives::discovery::{DiscoveryError, open_single_node, update_shares};
 use server_drives::state_init;
 use server_drives::store_setup::open_store;
+use server_host::shutdown::ServiceControl;
 use store::NoPeers;
 use tokio::task::spawn_blocking;
 use types::NodeId;
 
-use crate::clock_skew::LocalClock;
 use crate::node_ca::CaManager;
+use crate::startup::abort_when_raft_stops;
 use crate::{ClusterError, StartedNode};
 
 /// Opens the drives, cluster state and store of a single-node deployment.
@@ -21,7 +22,10 @@ use crate::{ClusterError, StartedNode};
 /// # Errors
 ///
 /// Fails if the drives or the cluster state cannot be opened, or do not match.
-pub fn start_single_node(config: &Config) -> LocalBoxFuture<'_, Result<StartedNode, ClusterError>> {
+pub fn start_single_node<'a>(
+    config: &'a Config,
+    control: &'a Arc<ServiceControl>,
+) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
     Box::pin(async move {
         let task_config = config.clone();
         let topology = spawn_blocking(move || open_single_node(&task_config)).await;
@@ -30,7 +34,8 @@ pub fn start_single_node(config: &Config) -> LocalBoxFuture<'_, Result<StartedNo
         let topology = Arc::new(topology);
         update_shares(&topology, &state.cluster_state).await;
         let store = open_store(&topology, &state.cluster_state, Arc::new(NoPeers));
-        store.set_clock(LocalClock);
+        store.set_clock(MajorityClock::new(&state.cluster_state));
+        tokio::spawn(abort_when_raft_stops(&state.cluster_state, control));
         let mut follower = StoreSync::new(NodeId::new(state_init::SINGLE_NODE_ID), state.start);
         follower.apply(&state.cluster_state.view(), &store);
         let node_ca = CaManager::load(&topology).await?;

@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{ClusterSecret, ClusterState, ClusterStateConfig, NodeCa, NodeConfig};
+use cluster_state::{
+    ClusterSecret, ClusterState, ClusterStateConfig, NodeCa, NodeConfig, ProposeError,
+};
 use drive::Drive;
 use futures_util::future::LocalBoxFuture;
-use maintenance::{ClusterBucketState, StoreSync};
+use maintenance::{ClusterBucketState, MajorityClock, StoreSync};
 use membership::Membership;
 use rpc::{JoinKey, Peers, RpcServer};
 use server_config::{Config, Credential};
@@ -30,7 +32,6 @@ use types::{DeploymentId, NodeId};
 use crate::acceptor_storage::AcceptorStorage;
 use crate::bootstrapper::{BootstrapError, Bootstrapper};
 use crate::ca_sync::CaSync;
-use crate::clock_skew::GossipClock;
 use crate::forwarding::LeaseRouter;
 use crate::handle::{ClusterHandle, StatusPublisher};
 use crate::layout::Layout;
@@ -160,9 +161,11 @@ pub fn start_node<'a>(
         node_ca.adopt_successor(&received_ca, "join response");
         let (host, peers) = connect(acceptor, &node_config, &topology, &node_ca, &mut tasks).await;
         let opened_at = exchange_log_positions(&topology, &host).await;
-        let members = start_gossip(acceptor, &topology, &host, &peers).await?;
+        let gossip = GossipSender::new(&peers);
+        let members = start_gossip(acceptor, &topology, &host, Arc::clone(&gossip)).await?;
         let cluster_state = start_raft(&node_config, &topology, &members, &peers).await?;
-        tasks.spawn(abort_on_too_new(&cluster_state, control));
+        gossip.follow_probes(&cluster_state);
+        tasks.spawn(abort_when_raft_stops(&cluster_state, control));
         tasks.spawn(Arc::clone(&node_ca).follow(Arc::clone(&cluster_state)));
         let keys = new_root_key(config, &cluster_state, &node_ca, &topology);
         acceptor.set_root_key(keys, configured_root(config));
@@ -176,13 +179,7 @@ pub fn start_node<'a>(
         demote_rolled_back(&topology, &opened_at).await;
         let publisher =
             StatusPublisher::new(&node_config, &topology, &cluster_state, &members, &node_ca);
-        let (admitted, generated_root) = if cluster_state.is_read_only() {
-            prepare_read_only(&cluster_state, &topology)?;
-            (Vec::new(), None)
-        } else {
-            let admitted = register_drives(&publisher).await?;
-            (admitted, establish_root(config, &cluster_state).await?)
-        };
+        let admitted = register_node(config, &publisher).await?;
         acceptor.unpresented_root.lock().take();
 
         tasks.spawn(admitted_drives::follow(&publisher, &host, &peers));
@@ -207,7 +204,7 @@ pub fn start_node<'a>(
             cluster_state,
             store,
             node_ca,
-            generated_root,
+            generated_root: None,
             previous_root,
             cluster_handle: Some(ClusterHandle {
                 publisher,
@@ -233,16 +230,11 @@ pub fn check_drives(config: &Config, configured_id: NodeId) -> Result<(), Cluste
         discover(config, configured_id)?
     } else {
         config.root.as_ref().ok_or(ClusterError::NoCredential)?;
-        let resolved =
-            ResolvedConfig::new(config, configured_id, Layout::load(config, configured_id)?);
-        discover(&resolved.config, resolved.node_id)?
+        let layout = Layout::load(config, configured_id)?;
+        discover_in_cluster(&ResolvedConfig::new(config, configured_id, layout))?
     };
-    match discovery.deployment().map(|_| discovery.secret()) {
-        // A cluster node requests a missing secret from its peers.
-        Some(Err(SecretError::Missing(_) | SecretError::TooFewShares)) if !is_single_node => Ok(()),
-        Some(Err(error)) => Err(DiscoveryError::from(error).into()),
-        _ => Ok(()),
-    }
+    discovery.check_recorded_pools()?;
+    Ok(discovery.check()?)
 }
 
 /// Applies the node and pool numbers that are stored on the local drives to `config`.
@@ -265,6 +257,39 @@ fn new_root_key(
     let configured = config.cluster_secret.as_ref();
     let configured = configured.map(|secret| ClusterSecret::from_bytes(*secret.expose()));
     RootKey::new(Arc::clone(cluster_state), ca, &topology.secret, configured)
+}
+
+/// Registers this node's drives and root credential, unless the cluster state is read-only. Returns
+/// the drives that were admitted.
+///
+/// Retries for as long as the quorum is missing or slow. Every step can be repeated.
+async fn register_node(
+    config: &Config,
+    publisher: &StatusPublisher,
+) -> Result<Vec<Arc<DriveHandle>>, ClusterError> {
+    let cluster_state = &publisher.cluster_state;
+    while !cluster_state.is_read_only() {
+        let attempt = async {
+            let admitted = register_drives(publisher).await?;
+            establish_root(config, cluster_state).await?;
+            Ok(admitted)
+        };
+        match attempt.await {
+            Err(ClusterError::StateInit(StateInitError::Propose(ProposeError::Unavailable(
+                reason,
+            )))) => {
+                tracing::warn!(
+                    reason,
+                    "failed to update the cluster state during startup; retrying"
+                );
+                cluster_state.try_read_only().await;
+                sleep(RETRY_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+    prepare_read_only(cluster_state, &publisher.topology)?;
+    Ok(Vec::new())
 }
 
 /// Records a new deployment, new pools and new local drives in the cluster state. Returns the
@@ -314,13 +339,20 @@ async fn connect(
     (host, peers)
 }
 
-/// Stops the node when it receives a Raft entry or snapshot of a newer release.
-fn abort_on_too_new(
+/// Stops the node when Raft fails, or receives an entry or snapshot of a newer release.
+pub(crate) fn abort_when_raft_stops(
     cluster_state: &ClusterState,
     control: &Arc<ServiceControl>,
 ) -> impl Future<Output = ()> + use<> {
     let (too_new, control) = (cluster_state.wait_too_new(), Arc::clone(control));
-    async move { control.abort(cluster_state::Error::TooNew(too_new.await).to_string()) }
+    let stopped = cluster_state.wait_stopped();
+    async move {
+        control.abort(tokio::select! {
+            biased;
+            too_new = too_new => cluster_state::Error::TooNew(too_new).to_string(),
+            reason = stopped => reason,
+        });
+    }
 }
 
 /// Offers this node as a leaseholder, and waits until every slot has one.
@@ -337,9 +369,13 @@ async fn wait_for_leases(publisher: &Arc<StatusPublisher>, tasks: &mut JoinSet<(
 }
 
 async fn discover_drives(node_config: &ResolvedConfig) -> Result<DriveDiscovery, DiscoveryError> {
-    let (config, node_id) = (node_config.config.clone(), node_config.node_id);
-    let discovery = spawn_blocking(move || discover(&config, node_id)).await;
-    let mut discovery = discovery.map_err(|_| DiscoveryError::Interrupted)??;
+    let node_config = node_config.clone();
+    let discovery = spawn_blocking(move || discover_in_cluster(&node_config)).await;
+    discovery.map_err(|_| DiscoveryError::Interrupted)?
+}
+
+fn discover_in_cluster(node_config: &ResolvedConfig) -> Result<DriveDiscovery, DiscoveryError> {
+    let mut discovery = discover(&node_config.config, node_config.node_id)?;
     discovery.joins_existing = node_config.layout.revision > 0;
     discovery.pending_pools = node_config.layout.pending_pools(&node_config.config);
     Ok(discovery)
@@ -416,11 +452,7 @@ fn start_store(
     ));
     // Other nodes may forward changes before startup has set the rules that apply to them.
     store.queue().require_rules();
-    store.set_clock(GossipClock {
-        node_id,
-        members: Arc::clone(&publisher.members),
-        nodes: publisher.node_config.nodes.len(),
-    });
+    store.set_clock(MajorityClock::new(cluster_state));
     let follower = StoreSync::new(node_id, acceptor.start);
     tasks.spawn(follower.run(Arc::clone(cluster_state), Arc::clone(&store), applied_tx));
     let service = StoreService {
@@ -462,13 +494,9 @@ async fn new_bootstrapper(
         .map_err(DiscoveryError::from)?;
     let secret_key = secret.map(|secret| JoinKey::from_cluster_secret(secret.bytes()));
     let deployment = discovery.deployment().or(discovery.recorded_deployment());
-    Ok(Bootstrapper::new(
-        node_config,
-        key,
-        secret_key,
-        storage,
-        deployment,
-    )?)
+    let mut bootstrapper = Bootstrapper::new(node_config, key, secret_key, storage, deployment)?;
+    bootstrapper.record_path = discovery.record_path();
+    Ok(bootstrapper)
 }
 
 /// Determines the deployment and its secret, then formats and opens the drives. A node without
@@ -576,10 +604,9 @@ async fn start_gossip(
     acceptor: &PeerAcceptor,
     topology: &Topology,
     host: &RpcServer,
-    peers: &Arc<Peers>,
+    transport: Arc<GossipSender>,
 ) -> Result<Arc<Membership>, ClusterError> {
     let nodes = topology.nodes().into_iter().collect();
-    let transport = Arc::new(GossipSender(Arc::clone(peers)));
     let cluster = topology.deployment.to_string();
     let members =
         Membership::start(topology.node_id, acceptor.start, cluster, nodes, transport).await?;
@@ -619,6 +646,8 @@ async fn start_raft(
         transport: Arc::new(RaftRpcClient(Arc::clone(peers))),
         live_nodes: Arc::new(live),
         snapshot_every: cluster_state::SNAPSHOT_INTERVAL_ENTRIES,
+        wall_clock: cluster_state::system_clock(),
+        position_store: topology.position_store(),
     };
     Ok(open_cluster_state(topology, config).await?)
 }
@@ -665,16 +694,18 @@ async fn wait_for_majority(
         }
         let live: BTreeSet<NodeId> = members.live_members().map(|member| member.node).collect();
         let unreachable = format_addresses(&node_config.nodes, |node| !live.contains(node));
-        let hint = match unreachable.is_empty() {
-            true => {
-                "all nodes are reachable, but nodes with empty drives cannot vote; if half or \
-                 more were replaced, stop an intact node and run `sarsen cluster-state recover` \
-                 there"
-            }
-            false => {
-                "start the unreachable nodes; if half or more are permanently lost, stop an \
-                 intact node and run `sarsen cluster-state recover` there"
-            }
+        let hint = if cluster_state.is_isolated() {
+            "too few other nodes can connect to this one; check its firewall and address, and \
+             that no other machine has replaced it"
+        } else if cluster_state.needs_recovery().await {
+            "half or more of the voters have empty drives and cannot vote; mount their drives \
+             or, if these are lost, stop an intact node and run `sarsen cluster-state recover` \
+             there"
+        } else if unreachable.is_empty() {
+            "all nodes are reachable; they may be starting, or short of CPU or disk time"
+        } else {
+            "start the unreachable nodes, or check their network and load; if they are \
+             permanently lost, see \"Lost quorum\" in the manual"
         };
         tracing::warn!(%error, unreachable, hint, "waiting for a majority of the nodes");
         if cluster_state.logged_state().root.is_some() {

@@ -119,6 +119,8 @@ pub struct Config {
     pub notify_targets: Vec<notify::TargetSettings>,
     /// The directory for data that must be kept off the drives.
     pub state_dir: Option<PathBuf>,
+    /// The user's home directory, which holds the node's records if there is no state directory.
+    pub home_dir: Option<PathBuf>,
     /// The cluster secret, if it is configured rather than generated.
     pub cluster_secret: Option<SecretBytes>,
     /// Key sources for object encryption.
@@ -249,6 +251,7 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
         state_dir: settings
             .value("STATE_DIR")
             .map(|setting| setting.value.into()),
+        home_dir: settings.value_by_full_name("HOME").map(PathBuf::from),
         cluster_secret: cluster_secret(settings)?,
         keys: keys::read(
             settings,

@@ -39,6 +39,10 @@ pub fn open_cluster_state(
     Box::pin(async move {
         let mut opened = match drives_needed(topology) {
             0 => ClusterState::open(config.clone()).await,
+            // A cluster node can continue on one of two drives.
+            1 if config.drives.len() == 2 && !topology.is_single_node() => {
+                ClusterState::open(config.clone()).await
+            }
             _ => Err(cluster_state::Error::TooFewDrives),
         };
         if matches!(opened, Err(cluster_state::Error::TooFewDrives)) && topology.added.is_empty() {
@@ -79,7 +83,9 @@ pub fn prepare_read_only(
             handle.mark_offline("the drive must be rebuilt, but the cluster state is read-only");
         }
     }
-    tracing::error!("starting read-only: writes return 503 until offline drives are replaced");
+    tracing::error!(
+        "starting read-only: writes return 503 until the offline drives or nodes are back"
+    );
     Ok(())
 }
 

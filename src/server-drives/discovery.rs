@@ -3,11 +3,13 @@
 mod bootstrap_files;
 mod capacity;
 mod deployment_record;
+mod dry_run;
 mod error;
 mod expansion;
 mod inspect;
 mod legacy_format;
 mod pools;
+mod position_file;
 mod required_keys;
 mod rollback;
 mod secret;
@@ -46,6 +48,7 @@ use crate::offline_drive::OfflineDrive;
 pub use bootstrap_files::{
     flush_bootstrap_files, maintain_bootstrap_files, reinstate_key_versions,
 };
+pub use deployment_record::record_pools;
 pub use error::DiscoveryError;
 pub use expansion::check_strength;
 pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
@@ -70,6 +73,8 @@ pub struct Topology {
     pub secret: ClusterSecret,
     /// Where this node stores the cluster secret.
     pub secret_location: SecretLocation,
+    /// The directory in which this node records its deployment and Raft position.
+    pub record_dir: Option<PathBuf>,
     /// The master keys that stored objects depend on.
     pub required_keys: Mutex<RequiredKeys>,
     /// The ID of this node.
@@ -216,7 +221,7 @@ pub struct DriveDiscovery {
 pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, DiscoveryError> {
     let mut sets = configured_sets(&config.pools);
     let mut dirs = inspect_dirs(&sets, node_id);
-    let record = DeploymentRecord::load(config.state_dir.as_deref());
+    let record = DeploymentRecord::load(config, dirs.iter().map(|dir| &dir.path));
     inspect::check_not_too_new(&dirs, record.deployment())?;
     let has_peers = config.nodes.len() > 1;
     if !has_peers {
@@ -265,6 +270,11 @@ impl DriveDiscovery {
     /// Returns the deployment that the state directory names.
     pub fn recorded_deployment(&self) -> Option<DeploymentId> {
         self.record.deployment()
+    }
+
+    /// Returns the file that records this node's deployment.
+    pub fn record_path(&self) -> Option<PathBuf> {
+        self.record.path.clone()
     }
 
     /// Checks a deployment against the record in the state directory.
@@ -329,21 +339,7 @@ impl DriveDiscovery {
             None if self.has_peers => return Err(DiscoveryError::NotBootstrapped),
             None => drive::new_deployment_id(random()?),
         };
-        self.check_recorded(deployment)?;
-        if known.is_some() {
-            check_set_sizes(&self.dirs, deployment, &self.sets)?;
-            assign_positions(&mut self.dirs, deployment, &self.sets, self.node_id);
-        }
-        let mut pools: BTreeSet<u16> = self.sets.iter().map(|set| set.id.0).collect();
-        let blank = match known {
-            Some(_) => self.blank_pools(&pools),
-            None => BTreeSet::new(),
-        };
-        pools.retain(|pool| !blank.contains(pool));
-        if known.is_some() {
-            self.defer_replacements(&pools);
-            self.check_can_serve(&pools)?;
-        }
+        let (pools, blank) = self.match_directories(deployment)?;
         let secret = match secret {
             Some(agreed) => agreed,
             None if known.is_some() => self.secret()?,
@@ -378,6 +374,31 @@ impl DriveDiscovery {
         Ok(topology)
     }
 
+    /// Assigns the directories to drive positions. Returns the pools to open, and those whose local
+    /// directories are all blank.
+    fn match_directories(
+        &mut self,
+        deployment: DeploymentId,
+    ) -> Result<(BTreeSet<u16>, BTreeSet<u16>), DiscoveryError> {
+        let known = self.deployment();
+        self.check_recorded(deployment)?;
+        if known.is_some() {
+            check_set_sizes(&self.dirs, deployment, &self.sets)?;
+            assign_positions(&mut self.dirs, deployment, &self.sets, self.node_id);
+        }
+        let mut pools: BTreeSet<u16> = self.sets.iter().map(|set| set.id.0).collect();
+        let blank = match known {
+            Some(_) => self.blank_pools(&pools),
+            None => BTreeSet::new(),
+        };
+        pools.retain(|pool| !blank.contains(pool));
+        if known.is_some() {
+            self.defer_replacements(&pools);
+            self.check_can_serve(&pools)?;
+        }
+        Ok((pools, blank))
+    }
+
     /// Builds the topology with no local drive attached.
     fn empty_topology(
         &self,
@@ -404,6 +425,7 @@ impl DriveDiscovery {
             deployment,
             secret,
             secret_location: self.secret_location.clone(),
+            record_dir: self.record.directory(),
             required_keys: Mutex::new(required_keys),
             node_id: self.node_id,
             sets: sets.collect(),

@@ -99,6 +99,8 @@ pub(crate) struct ProbeState {
     /// A replacement that was formatted but is not attached yet.
     formatted: Option<Identity>,
     backoff: Backoff,
+    /// Separate, so that a replacement does not inherit the backoff of the failed drive.
+    format_backoff: Backoff,
 }
 
 /// Exponential backoff for a failing or flapping drive.
@@ -342,7 +344,10 @@ impl DriveMonitor {
         let expected = self.expected_identities(set, index, probe);
         let identity = match classify(&found, &expected, policy, self.can_rebuild(set, index)) {
             ProbeResult::Unusable(reason) => return Err(reason),
-            _ if !probe.backoff.has_elapsed(Instant::now()) => return Ok(()),
+            ProbeResult::Blank if !probe.format_backoff.has_elapsed(Instant::now()) => {
+                return Ok(());
+            }
+            ProbeResult::Drive(_) if !probe.backoff.has_elapsed(Instant::now()) => return Ok(()),
             ProbeResult::Blank if !probe.was_blank => {
                 probe.was_blank = true;
                 handle.detach(EMPTY_DIR);
@@ -437,7 +442,7 @@ impl DriveMonitor {
         match formatted.ok_or("failed to format the drive")? {
             Ok(_) => Ok(identity),
             Err(error) => {
-                probe.backoff.record_failure(Instant::now());
+                probe.format_backoff.record_failure(Instant::now());
                 Err(error.to_string())
             }
         }

@@ -123,6 +123,7 @@ pub fn init_single_node<'a>(
         }
         let settings = ClusterStateConfig {
             added_drives: topology.added.clone(),
+            position_store: topology.position_store(),
             has_removed_drives: has_fewer_pools(topology).await,
             ..ClusterStateConfig::single_node(
                 topology.drives(),
@@ -153,7 +154,12 @@ async fn prepare(
     topology: &Topology,
     cluster_state: Arc<ClusterState>,
 ) -> Result<InitializedState, StateInitError> {
-    cluster_state.wait_ready(RAFT_READY_TIMEOUT).await?;
+    while let Err(error) = cluster_state.wait_ready(RAFT_READY_TIMEOUT).await {
+        if cluster_state.is_stalled() || !cluster_state.voters().eq(&[SINGLE_NODE_ID].into()) {
+            return Err(error.into());
+        }
+        tracing::warn!("waiting for the drives to store the cluster state");
+    }
     let previous_root = cluster_state.logged_state().root;
     let start = StartId::new(u64::from_be_bytes(random()?));
     let mut generated_root = None;

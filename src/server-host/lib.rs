@@ -8,6 +8,7 @@
 
 pub mod allocator;
 pub mod fs_check;
+pub mod panics;
 pub mod profile;
 pub mod secret;
 pub mod shutdown;

@@ -31,6 +31,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use server_config::{Address, Limits};
 use server_host::descriptors_max;
+use server_host::panics::contain;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, duplex};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::sync::{Semaphore, watch};
@@ -329,7 +330,7 @@ impl<S: Service> HttpServer<S> {
                             server.serve_connection(stream, address, &admission_entry, stop);
                         tokio::select! {
                             biased;
-                            result = AssertUnwindSafe(connection).catch_unwind() => {
+                            result = contain(AssertUnwindSafe(connection).catch_unwind()) => {
                                 if result.is_err() {
                                     metrics.panics.inc();
                                     tracing::error!(%address, "connection task panicked");

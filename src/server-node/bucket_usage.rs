@@ -15,7 +15,6 @@ use futures_util::future::BoxFuture;
 use proto::admin::{BucketTotals, BucketUsageRequest, BucketUsageResponse};
 use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
-use server_host::clock_ms;
 use server_telemetry::metrics::{BucketMetrics, Usage};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -38,9 +37,9 @@ const PAGE_LEN: usize = 10_000;
 pub struct UsageSnapshot {
     /// When the totals last changed, in milliseconds since the Unix epoch. Zero if there are none.
     pub counted_ms: u64,
-    /// All writes before this time, on the counting node's clock, are included.
-    #[serde(default)]
-    until_ms: u64,
+    /// All writes before this time are included. It orders snapshots, and is `None` for a stored one.
+    #[serde(skip)]
+    until: Option<Instant>,
     /// By bucket ID: objects, versions, delete markers, bytes.
     buckets: Shared<BTreeMap<u64, [u64; 4]>>,
     /// By bucket ID. Only metrics need it, so it is not stored, and is empty until the first count.
@@ -49,10 +48,9 @@ pub struct UsageSnapshot {
     /// By bucket ID: bytes in the parts of open uploads.
     #[serde(default)]
     parts: BTreeMap<u64, u64>,
-    /// An earlier `until_ms` for some buckets. Only builds that count by listing set it.
+    /// By pool: the lowest parity of any object version.
     #[serde(default)]
-    #[serde(rename = "behind")]
-    stale: BTreeMap<u64, u64>,
+    pub(crate) lowest_parity: BTreeMap<u32, u32>,
 }
 
 impl UsageSnapshot {
@@ -60,23 +58,17 @@ impl UsageSnapshot {
     pub fn page(&self, request: BucketUsageRequest) -> BucketUsageResponse {
         let mut page = BucketUsageResponse {
             counted_ms: self.counted_ms,
-            until_ms: self.until_ms,
+            age_ms: self
+                .until
+                .and_then(|until| until.elapsed().as_millis().try_into().ok()),
+            lowest_parity: self.lowest_parity.clone(),
             ..BucketUsageResponse::default()
         };
         if request.known_ms == self.counted_ms {
             return page;
         }
-        let ends = [
-            self.buckets
-                .range(request.first_bucket..)
-                .nth(PAGE_LEN)
-                .map(|(id, _)| *id),
-            self.stale
-                .range(request.first_bucket..)
-                .nth(PAGE_LEN)
-                .map(|(id, _)| *id),
-        ];
-        let next = ends.into_iter().flatten().min();
+        let next = self.buckets.range(request.first_bucket..).nth(PAGE_LEN);
+        let next = next.map(|(id, _)| *id);
         let ids = (
             Included(request.first_bucket),
             next.map_or(Unbounded, Excluded),
@@ -94,7 +86,6 @@ impl UsageSnapshot {
             };
             page.buckets.insert(id, totals);
         }
-        page.stale.extend(self.stale.range(ids));
         page.parts.extend(self.parts.range(ids));
         page.next = next;
         page
@@ -111,14 +102,19 @@ impl UsageSnapshot {
         F: Future<Output = Option<BucketUsageResponse>>,
     {
         let known_ms = self.counted_ms;
+        let requested_at = Instant::now();
         let mut all = fetch_page(BucketUsageRequest {
             known_ms,
             first_bucket: 0,
         })
         .await?;
+        let until = all
+            .age_ms
+            .and_then(|age| requested_at.checked_sub(Duration::from_millis(age)));
         if all.counted_ms == known_ms {
             return Some(Self {
-                until_ms: all.until_ms,
+                until,
+                lowest_parity: all.lowest_parity,
                 ..self.clone()
             });
         }
@@ -132,7 +128,6 @@ impl UsageSnapshot {
                 return None;
             }
             all.buckets.extend(page.buckets);
-            all.stale.extend(page.stale);
             all.parts.extend(page.parts);
             all.next = page.next.filter(|next| *next > first);
         }
@@ -145,37 +140,42 @@ impl UsageSnapshot {
         let buckets = all.buckets.into_iter().map(|(id, it)| (id, to_array(it)));
         Some(Self {
             counted_ms: all.counted_ms,
-            until_ms: all.until_ms,
+            until,
             buckets: buckets.collect::<BTreeMap<_, _>>().into(),
             distributions: distributions.into(),
             parts: all.parts,
-            stale: all.stale,
+            lowest_parity: all.lowest_parity,
         })
     }
 
     /// Builds the next snapshot. It keeps `counted_ms` if the totals are unchanged, so that other
     /// nodes do not fetch them again.
-    fn with_totals(&self, totals: &BTreeMap<u64, UsageCounters>, until_ms: u64) -> Self {
+    fn with_totals(
+        &self,
+        totals: &BTreeMap<u64, UsageCounters>,
+        until: Option<Instant>,
+        now: Timestamp,
+    ) -> Self {
         let to_array = |it: &UsageCounters| [it.objects, it.versions, it.delete_markers, it.bytes];
         let buckets = totals.iter().map(|(id, it)| (*id, to_array(it)));
         let distributions = totals.iter().map(|(id, it)| (*id, it.distribution));
         let parts = totals.iter().map(|(id, it)| (*id, it.part_bytes));
         let mut next = Self {
             counted_ms: self.counted_ms,
-            until_ms: self.until_ms,
+            until: self.until,
             buckets: buckets.collect::<BTreeMap<_, _>>().into(),
             distributions: distributions.collect::<BTreeMap<_, _>>().into(),
             parts: parts.filter(|(_, bytes)| *bytes > 0).collect(),
-            stale: BTreeMap::new(),
+            lowest_parity: self.lowest_parity.clone(),
         };
         if next != *self || self.counted_ms == 0 {
-            next.counted_ms = clock_ms().max(self.counted_ms.saturating_add(1));
+            next.counted_ms = now.as_millis() + u64::from(now.as_millis() == self.counted_ms);
         }
-        Self { until_ms, ..next }
+        Self { until, ..next }
     }
 
-    fn until_ms_of(&self, bucket: u64) -> u64 {
-        self.stale.get(&bucket).copied().unwrap_or(self.until_ms)
+    pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
+        self.until > other.until || other.counted_ms == 0
     }
 
     fn part_bytes(&self, bucket: u64) -> u64 {
@@ -192,7 +192,7 @@ impl UsageSnapshot {
         ScannedUsage {
             version_bytes: totals.map_or(0, |[.., bytes]| *bytes),
             part_bytes: self.part_bytes(bucket.as_u64()),
-            until: Timestamp::from_millis(self.until_ms_of(bucket.as_u64())),
+            until: self.until,
         }
     }
 
@@ -202,7 +202,7 @@ impl UsageSnapshot {
     }
 
     /// Returns the metrics of the existing buckets, or `None` before the first count.
-    pub fn to_metrics(&self, state: &State) -> Option<Usage> {
+    pub fn to_metrics(&self, state: &State, now: Timestamp) -> Option<Usage> {
         let totals = self.buckets();
         let buckets = state.buckets.iter().map(|(name, bucket)| BucketMetrics {
             name: name.clone(),
@@ -211,7 +211,7 @@ impl UsageSnapshot {
             quota: bucket.quota,
         });
         (self.counted_ms > 0).then(|| Usage {
-            age: Duration::from_millis(clock_ms().saturating_sub(self.counted_ms)),
+            age: Duration::from_millis(now.as_millis().saturating_sub(self.counted_ms)),
             buckets: buckets.collect(),
         })
     }
@@ -252,8 +252,7 @@ pub fn follow_leader(
                 let known = sender.borrow().clone();
                 let fetched = known.fetch(&admin_client, NodeId::new(leader)).await;
                 sender.send_if_modified(|known| {
-                    let order = |it: &UsageSnapshot| (it.until_ms, it.counted_ms);
-                    let newer = fetched.filter(|fetched| order(fetched) > order(known));
+                    let newer = fetched.filter(|fetched| fetched.is_newer_than(known));
                     newer.map(|newer| *known = newer).is_some()
                 });
             }
@@ -266,7 +265,7 @@ pub fn follow_leader(
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn large_snapshot_is_sent_in_pages_and_only_once() {
         let distribution = ObjectDistribution {
             sizes: [u64::MAX; _],
@@ -282,10 +281,11 @@ mod tests {
             distribution,
         };
         let totals = (0..3 * PAGE_LEN as u64).map(|id| (u64::MAX - id, counters));
-        let mut source = UsageSnapshot::default().with_totals(&totals.collect(), u64::MAX - 1);
-        source.stale = (0..PAGE_LEN as u64)
-            .map(|id| (u64::MAX - 2 * id, id))
-            .collect();
+        let mut source = UsageSnapshot::default().with_totals(
+            &totals.collect(),
+            Some(Instant::now()),
+            Timestamp::default(),
+        );
         let sent = std::cell::Cell::new(0);
         let fetch = async |known: &UsageSnapshot, source: &UsageSnapshot| {
             let fetch_page = |request| {
@@ -299,7 +299,8 @@ mod tests {
         };
         let copy = fetch(&UsageSnapshot::default(), &source).await;
         assert!(copy == source);
-        source.until_ms += 1;
+        sleep(Duration::from_secs(1)).await;
+        source.until = Some(Instant::now());
         assert!(fetch(&copy, &source).await == source);
         assert!(sent.get() < 200, "{}", sent.get());
     }
@@ -313,9 +314,14 @@ mod tests {
             };
             BTreeMap::from([(1, counters)])
         };
-        let first = UsageSnapshot::default().with_totals(&totals(5), 10);
-        let same = first.with_totals(&totals(5), 20);
-        assert_eq!((same.counted_ms, same.until_ms), (first.counted_ms, 20));
-        assert!(same.with_totals(&totals(6), 30).counted_ms > same.counted_ms);
+        let (start, at) = (Instant::now(), Timestamp::from_millis);
+        let until = |seconds| Some(start + Duration::from_secs(seconds));
+        let first = UsageSnapshot::default().with_totals(&totals(5), until(1), at(900));
+        let same = first.with_totals(&totals(5), until(2), at(901));
+        assert_eq!((same.counted_ms, same.until), (900, until(2)));
+        for wall_clock in [at(900), at(1)] {
+            let next = same.with_totals(&totals(6), until(3), wall_clock);
+            assert!(next.counted_ms != same.counted_ms && next.is_newer_than(&same));
+        }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use admin_api::{FaultTolerance, Tolerance};
 use drive::{Drive, Status};
+use server_cluster::ServingStatus;
 use server_drives::discovery::SetLayout;
 use server_drives::drive_handle::DriveHandle;
 use server_telemetry::health::{SetHealth, WriteBlocker};
@@ -12,6 +13,7 @@ use server_telemetry::router::MonitoredNode;
 use types::Geometry;
 
 use crate::local_node::LocalNode;
+use crate::node_admin_client::NodeAdminClient;
 
 /// An erasure set with the node and status of each drive.
 struct SetStatus {
@@ -20,6 +22,8 @@ struct SetStatus {
     /// Unused sets hold no objects, but their drives still store the Raft log.
     in_use: bool,
     drives: Vec<(u64, Status)>,
+    /// How many fewer failures its weakest object tolerates than a complete `STANDARD` object.
+    missing_shards: usize,
 }
 
 /// Returns the tolerance of the deployment when all drives are healthy.
@@ -35,11 +39,7 @@ pub fn nominal(node: &LocalNode) -> FaultTolerance {
 
 /// Returns how many more failures the deployment tolerates now.
 pub fn remaining(node: &LocalNode) -> FaultTolerance {
-    let sets = set_statuses(
-        node,
-        |pool| node.store.is_pool_in_use(pool),
-        DriveHandle::status,
-    );
+    let sets = stored_sets(node, DriveHandle::status);
     let (tolerance, health) = (compute(&sets, &voters(node)), node.health());
     let has_raft = health.blocker != Some(WriteBlocker::NoRaftQuorum);
     // Leaseholders keep committing objects without Raft.
@@ -54,7 +54,7 @@ pub fn remaining(node: &LocalNode) -> FaultTolerance {
 
 /// The tolerance of one erasure set, apart from Raft. `None` if such requests fail.
 pub struct SetTolerance {
-    /// Reads of objects with the current `STANDARD` parity.
+    /// Reads of the object with the fewest spare shards.
     pub read: Option<Tolerance>,
     /// Writes of objects.
     pub write: Option<Tolerance>,
@@ -71,7 +71,7 @@ pub fn simulate(
         true => Status::Offline("assumed failure".into()),
         false => handle.status(),
     };
-    let sets = set_statuses(node, |pool| node.store.is_pool_in_use(pool), status);
+    let sets = stored_sets(node, status);
     let (current, simulated) = (remaining(node), compute(&sets, &voters(node)));
     let cluster_state = current.cluster_state.and(simulated.cluster_state);
     // Only Raft can reassign the leases of a stopped node.
@@ -85,10 +85,7 @@ pub fn simulate(
         cluster_state,
     };
     let by_set = sets.iter().map(|set| SetTolerance {
-        read: set
-            .health()
-            .read_tolerance()
-            .map(|spare| set.tolerance(spare)),
+        read: set.read_tolerance().map(|spare| set.tolerance(spare)),
         write: set
             .health()
             .write_tolerance()
@@ -115,7 +112,7 @@ pub fn layout_warning(node: &LocalNode) -> Option<&'static str> {
     ) {
         (2, 0) => Some(
             "a two-node cluster tolerates no node failure: writes stop while either node is down, \
-             and reads stop if the other node then restarts; use three or more nodes",
+             and the other node serves only reads; use three or more nodes",
         ),
         (3.., 0) => Some(
             "this layout tolerates no node failure; raise the parity or spread each pool over more nodes",
@@ -137,6 +134,63 @@ fn voters(node: &LocalNode) -> BTreeSet<u64> {
     }
 }
 
+/// Returns the largest number of missing shards that any leaseholder reports for each set.
+fn missing_shards(node: &LocalNode) -> BTreeMap<(u16, u16), usize> {
+    let peers = node
+        .admin_client
+        .iter()
+        .flat_map(NodeAdminClient::live_peers);
+    let mut largest = BTreeMap::new();
+    for (set, missing) in peers
+        .flat_map(|peer| peer.status.missing_shards)
+        .chain(node.missing_shards())
+    {
+        let known = largest.entry(set).or_default();
+        *known = missing.max(*known);
+    }
+    largest
+}
+
+/// Returns the lowest parity in the pool of `set`, if that is below the current setting.
+fn reduced_parity(node: &LocalNode, set: &SetStatus) -> Option<usize> {
+    let lowest = *node.usage.borrow().lowest_parity.get(&set.pool.into())? as usize;
+    (lowest < set.geometry.parity()).then_some(lowest)
+}
+
+/// Returns warnings about objects that tolerate fewer failures than their drives suggest.
+pub fn redundancy_warnings(node: &LocalNode) -> impl Iterator<Item = String> {
+    let mut warnings = BTreeSet::new();
+    for ((pool, set), missing) in missing_shards(node) {
+        warnings.insert(format!(
+            "pool {pool}, set {set}: some objects lack {missing} of their shards on online \
+             drives; heal writes them if the drives have space"
+        ));
+    }
+    for set in set_statuses(node, |_| true, DriveHandle::status) {
+        if let Some(parity) = reduced_parity(node, &set) {
+            warnings.insert(format!(
+                "pool {}: some objects are stored with EC:{parity}, which limits the tolerance of \
+                 reads; new STANDARD objects get EC:{}",
+                set.pool,
+                set.geometry.parity()
+            ));
+        }
+    }
+    warnings.into_iter()
+}
+
+/// Returns the sets with the state of the objects that they store.
+fn stored_sets(node: &LocalNode, status: impl Fn(&DriveHandle) -> Status) -> Vec<SetStatus> {
+    let mut sets = set_statuses(node, |pool| node.store.is_pool_in_use(pool), status);
+    let missing = missing_shards(node);
+    for (set, layout) in sets.iter_mut().zip(&node.topology.sets) {
+        let reduction =
+            reduced_parity(node, set).map_or(0, |parity| set.geometry.parity() - parity);
+        set.missing_shards = missing.get(&layout.id).copied().unwrap_or(0).max(reduction);
+    }
+    sets
+}
+
 fn set_statuses(
     node: &LocalNode,
     in_use: impl Fn(u16) -> bool,
@@ -148,6 +202,7 @@ fn set_statuses(
         pool: set.id.0,
         in_use: in_use(set.id.0),
         drives: set.drives.iter().map(drive).collect(),
+        missing_shards: 0,
     };
     node.topology.sets.iter().map(layout).collect()
 }
@@ -169,7 +224,7 @@ fn compute(sets: &[SetStatus], voters: &BTreeSet<u64>) -> FaultTolerance {
     let raft_nodes = cluster_state.map_or(0, |raft| raft.nodes);
     let write = weakest(|set| Some(set.tolerance(set.health().write_tolerance()?)));
     FaultTolerance {
-        read: weakest(|set| Some(set.tolerance(set.health().read_tolerance()?))),
+        read: weakest(|set| Some(set.tolerance(set.read_tolerance()?))),
         write: write.map(|write| Tolerance {
             nodes: write.nodes.min(raft_nodes),
             ..write
@@ -178,7 +233,8 @@ fn compute(sets: &[SetStatus], voters: &BTreeSet<u64>) -> FaultTolerance {
     }
 }
 
-/// Raft needs a majority of its voters, and each voter needs a majority of its own drives.
+/// Raft needs a majority of its voters, and each voter needs a majority of its own drives. In a
+/// cluster, one of two drives suffices.
 fn raft_tolerance(sets: &[SetStatus], voters: &BTreeSet<u64>) -> Option<Tolerance> {
     let failures_to_stop = |voter: &u64| {
         let mut pools: BTreeMap<u16, (usize, usize)> = BTreeMap::new();
@@ -188,6 +244,11 @@ fn raft_tolerance(sets: &[SetStatus], voters: &BTreeSet<u64>) -> Option<Toleranc
                 *writable += usize::from(!matches!(status, Status::Offline(_) | Status::ReadOnly));
                 *all += 1;
             }
+        }
+        if let [(writable, 2)] = Vec::from_iter(pools.values())[..]
+            && voters.len() > 1
+        {
+            return *writable;
         }
         // A pool that lost most of its drives on this node does not count toward the majority.
         let counted = pools
@@ -212,6 +273,12 @@ impl SetStatus {
         self.drives
             .iter()
             .filter(|(_, status)| !matches!(status, Status::Offline(_)))
+    }
+
+    fn read_tolerance(&self) -> Option<usize> {
+        self.health()
+            .read_tolerance()?
+            .checked_sub(self.missing_shards)
     }
 
     fn health(&self) -> SetHealth {
@@ -267,6 +334,7 @@ mod tests {
             geometry: Geometry::new(nodes * each - parity, parity).unwrap(),
             pool: 0,
             in_use: true,
+            missing_shards: 0,
             drives: (0..nodes * each).map(drive).collect(),
         };
         let all = compute(&[set], &(0..u64::from(nodes).min(7)).collect());
@@ -279,7 +347,7 @@ mod tests {
             (1, 1, 0, [(0, 0), (0, 0), (0, 0)]),
             (1, 4, 0, [(0, 0), (0, 0), (1, 0)]),
             (1, 4, 2, [(2, 0), (1, 0), (1, 0)]),
-            (2, 2, 2, [(2, 1), (1, 0), (0, 0)]),
+            (2, 2, 2, [(2, 1), (1, 0), (1, 0)]),
             (3, 5, 4, [(4, 0), (7, 1), (5, 1)]),
             (4, 1, 2, [(2, 2), (1, 1), (1, 1)]),
             (4, 4, 4, [(4, 1), (7, 1), (3, 1)]),

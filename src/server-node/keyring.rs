@@ -15,7 +15,6 @@ use server_certs::trust::client_config;
 use server_cluster::StartedNode;
 use server_config::Config;
 use server_drives::discovery::reinstate_key_versions;
-use server_host::clock_ms;
 use store::Store;
 use tokio::task::JoinSet;
 use types::{DeploymentId, NodeId};
@@ -37,7 +36,7 @@ pub fn open_keyring<'a>(
         let keyring = build_keyring(config, started.store.deployment(), &started.cluster_state);
         if !started.cluster_state.is_read_only() {
             reinstate_key_versions(&started.topology, &started.cluster_state).await;
-            maintenance::fail_mismatched_rewraps(&started.cluster_state, &keyring, clock_ms).await;
+            maintenance::fail_mismatched_rewraps(&started.cluster_state, &keyring).await;
         }
         Arc::new(keyring)
     })
@@ -69,7 +68,6 @@ pub fn spawn_key_tasks(
             })
         }),
         config_rx: rate_limits.clone(),
-        clock_ms,
     };
     tasks.spawn(rewrapper.run());
     let ca_certs = config.webhooks.ca_paths.clone();

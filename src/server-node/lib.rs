@@ -17,6 +17,7 @@ pub mod local_node;
 pub mod maintenance_context;
 pub mod metrics_sampler;
 pub mod node_admin_client;
+mod node_faults;
 pub mod rebalance;
 pub mod rebuild;
 pub mod reloadable;

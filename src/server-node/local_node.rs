@@ -25,7 +25,7 @@ use server_drives::drive_handle::{DriveHandle, is_online};
 use server_drives::status::drive_report;
 use server_host::profile::Profiler;
 use server_host::shutdown::ServiceControl;
-use server_host::{clock_ms, device_counters, host_metrics};
+use server_host::{device_counters, host_metrics};
 use server_http::listen::{Caller, to_client_connection};
 use server_http::tls::Certificates;
 use server_telemetry::health::{HealthView, Phase, RaftMargin, SetHealth, WriteBlocker};
@@ -37,7 +37,7 @@ use server_telemetry::router::MonitoredNode;
 use store::Store;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use types::{Geometry, NodeId, Timestamp};
+use types::{Geometry, NodeId};
 
 use crate::bucket_usage::UsageSnapshot;
 use crate::fault_tolerance::has_raft_drives;
@@ -194,7 +194,7 @@ impl LocalNode {
                 let fetch = |peer: Member| newest.fetch(admin_client, peer.node);
                 let fetched = join_all(admin_client.live_peers().map(fetch)).await;
                 for snapshot in fetched.into_iter().flatten() {
-                    if snapshot.counted_ms > newest.counted_ms {
+                    if snapshot.is_newer_than(&newest) {
                         newest = snapshot;
                     }
                 }
@@ -215,7 +215,7 @@ impl LocalNode {
     pub fn sessions(&self, after: &str, only: Option<&str>) -> Vec<Session> {
         self.iam
             .sessions()
-            .page(after, only, Timestamp::from_millis(clock_ms()))
+            .page(after, only, self.cluster_state.now())
     }
 
     /// Returns the metrics of the host, local drives and scans.
@@ -399,8 +399,6 @@ impl LocalNode {
     /// Returns this node's view of health, counting the drives of `node` as local.
     pub fn health_for(&self, node: NodeId) -> HealthView {
         let members = self.admin_client.as_ref().map(NodeAdminClient::members);
-        let has_ended =
-            self.cluster_state.has_stopped() || members.is_some_and(Membership::has_stopped);
         let is_drained = self
             .cluster_state
             .view()
@@ -409,8 +407,8 @@ impl LocalNode {
             .contains(&self.cluster_state.node());
         let phase = if *self.draining.borrow() || is_drained {
             Phase::Draining
-        } else if self.iam.check_staleness().is_err() || has_ended {
-            Phase::Stale
+        } else if !self.self_check().is_ready() {
+            Phase::Faulty
         } else {
             Phase::Serving
         };
@@ -503,7 +501,10 @@ impl MonitoredNode for LocalNode {
             keys: self.keyring.health(),
             buckets: state.buckets.len(),
             state_usage: StateUsage::new(&state, &self.cluster_state.limits()),
-            usage: self.usage.borrow().to_metrics(&state),
+            usage: self
+                .usage
+                .borrow()
+                .to_metrics(&state, self.cluster_state.now()),
             upload_memory: (upload_pool.used(), upload_pool.capacity()),
             keys_moved: self.store.counters().moved_keys(),
             lock_denials: self.store.counters().lock_denials(),
@@ -514,6 +515,8 @@ impl MonitoredNode for LocalNode {
             root_mismatch: mismatch_reason(self, &state).is_some(),
             node_ca: self.node_ca.version(),
             state_degraded: self.cluster_state.lacks_drives() || self.cluster_state.is_read_only(),
+            self_check: self.self_check(),
+            dropped_log_lines: self.sources.log_buffer.writer.dropped_lines(),
             gossip_rejected: members.map_or(0, Membership::rejected_messages),
             snapshots: self.cluster_state.snapshot_stats(),
             certificate_expiry_s: self.certificate_expiry_s(),
@@ -535,7 +538,7 @@ impl MonitoredNode for LocalNode {
         headers: &HeaderMap,
         caller: Caller,
     ) -> Result<(), iam::ScrapeError> {
-        let now = Timestamp::from_millis(clock_ms());
+        let now = self.cluster_state.now();
         self.iam.authorize_scrape(
             token,
             iam::base_conditions(headers, to_client_connection(caller), now),
@@ -552,6 +555,18 @@ impl ServingStatus for LocalNode {
             lost: self.maintenance.lost(),
             undecidable: self.maintenance.undecidable(),
         }
+    }
+
+    fn faults(&self) -> Vec<String> {
+        let results = self.self_check().results().into_iter();
+        results.filter_map(|(_, fault)| fault).collect()
+    }
+
+    fn missing_shards(&self) -> Vec<((u16, u16), usize)> {
+        let sets = self.topology.sets.iter().map(|set| set.id);
+        sets.zip(self.store.healer().missing_shards())
+            .filter(|(_, missing)| *missing > 0)
+            .collect()
     }
 
     fn certificate_expiry_s(&self) -> Option<u64> {

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use cluster_state::ClusterTime;
 use maintenance::ClusterEnvironment;
 use membership::Member;
-use server_cluster::{ClusterHandle, clock_matches_majority};
+use server_cluster::StartedNode;
 use server_http::client_load::ClientLoad;
 use types::Timestamp;
 
@@ -13,14 +14,14 @@ use crate::node_admin_client::NodeAdminClient;
 /// The conditions that maintenance checks before expiring uploads or speeding up.
 pub struct ClusterConditions {
     admin_client: Option<NodeAdminClient>,
-    /// The number of configured nodes, including offline ones.
-    nodes: usize,
+    time: Arc<ClusterTime>,
     load: Arc<ClientLoad>,
 }
 
 impl ClusterConditions {
     /// Creates the context, and starts publishing `load` through gossip.
-    pub fn new(cluster_handle: Option<&ClusterHandle>, load: &Arc<ClientLoad>) -> Arc<Self> {
+    pub fn new(started: &StartedNode, load: &Arc<ClientLoad>) -> Arc<Self> {
+        let cluster_handle = started.cluster_handle.as_ref();
         if let Some(cluster_handle) = cluster_handle {
             cluster_handle
                 .publisher
@@ -29,9 +30,7 @@ impl ClusterConditions {
         }
         Arc::new(Self {
             admin_client: cluster_handle.map(NodeAdminClient::new),
-            nodes: cluster_handle.map_or(1, |cluster_handle| {
-                cluster_handle.publisher.node_config.nodes.len()
-            }),
+            time: Arc::clone(started.cluster_state.time()),
             load: Arc::clone(load),
         })
     }
@@ -44,9 +43,12 @@ impl ClusterConditions {
 }
 
 impl ClusterEnvironment for ClusterConditions {
-    fn is_clock_in_sync(&self, now: Timestamp) -> bool {
-        let reported_ms = self.live_peers().map(|member| member.status.clock_ms);
-        clock_matches_majority(now.as_millis(), reported_ms, self.nodes)
+    fn now(&self) -> Timestamp {
+        self.time.now()
+    }
+
+    fn majority_time(&self) -> Option<Timestamp> {
+        self.time.majority_time()
     }
 
     fn has_active_clients(&self) -> bool {

@@ -57,6 +57,10 @@ impl NodeAdminClient {
             .sum()
     }
 
+    pub(crate) fn has_unresolved_peers(&self) -> bool {
+        self.peers.has_unresolved_names()
+    }
+
     /// Returns the live nodes other than this one.
     pub fn live_peers(&self) -> impl Iterator<Item = Member> + use<> {
         let node_id = self.node_id;

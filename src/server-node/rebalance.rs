@@ -14,7 +14,6 @@ use placement::{PoolCapacity, PoolStrength};
 use server_drives::discovery::Topology;
 use server_drives::pool_capacity::pool_capacities;
 use server_drives::status::reported_health;
-use server_host::clock_ms;
 use store::Store;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -139,9 +138,7 @@ pub fn run(
         let (mut next, mut reversed) = (Instant::now(), BTreeSet::new());
         loop {
             ticks.tick().await;
-            if topology.pools().len() > 1
-                && let Err(error) = cluster_state.refresh_pools().await
-            {
+            if let Err(error) = cluster_state.refresh_pools().await {
                 tracing::debug!(%error, "failed to record which pools hold the cluster state");
             }
             let state = cluster_state.view();
@@ -187,7 +184,7 @@ async fn migrate_with_progress(
     cluster_state: &ClusterState,
     store: &Store,
 ) -> Result<bool, ProposeError> {
-    let (finished, from_ms) = (Notify::new(), clock_ms());
+    let (finished, from_ms) = (Notify::new(), cluster_state.now().as_millis());
     let pass = async {
         let moved = migrate_keys(cluster_state, store).await;
         finished.notify_one();
@@ -205,7 +202,7 @@ async fn migrate_with_progress(
                     versions,
                     bytes,
                     from_ms,
-                    until_ms: clock_ms(),
+                    until_ms: cluster_state.now().as_millis(),
                 };
                 let progress = Command::Pools(PoolChange::Progress { pool, moved });
                 if let Err(error) = cluster_state.propose(progress).await {

@@ -1,7 +1,7 @@
 //! Logs each change of the cluster's status once: node outages, write outages and healing. At
 //! startup, also logs stored policies that need attention.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +24,9 @@ const HEALED_POLLS: u8 = 3;
 struct StatusLog {
     offline_since: BTreeMap<u64, Instant>,
     blocker: Option<WriteBlocker>,
+    failed_checks: BTreeSet<&'static str>,
+    faulty_peers: BTreeSet<String>,
+    link_faults: Vec<(String, &'static str)>,
     /// Healthy polls still needed to log the end of healing; 0 once it is logged.
     polls_until_healed: u8,
 }
@@ -36,6 +39,9 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
         let mut log = StatusLog {
             offline_since: BTreeMap::new(),
             blocker: None,
+            failed_checks: BTreeSet::new(),
+            faulty_peers: BTreeSet::new(),
+            link_faults: Vec::new(),
             polls_until_healed: HEALED_POLLS,
         };
         loop {
@@ -50,6 +56,8 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
                 .flat_map(NodeAdminClient::live_peers)
                 .collect();
             log.update_nodes(node.cluster_state.peers(), &live);
+            log.update_faults(&node);
+            log.update_peer_faults(&live);
             log.update_writes(health.write_blocker());
             log.update_healing(&health, node.is_healed(&live));
         }
@@ -80,6 +88,39 @@ impl StatusLog {
                     self.offline_since.remove(&node);
                 }
                 _ => {}
+            }
+        }
+    }
+
+    fn update_faults(&mut self, node: &LocalNode) {
+        for (check, fault) in node.self_check().results() {
+            match fault {
+                Some(reason) if self.failed_checks.insert(check) => {
+                    tracing::warn!(check, reason, "this node fails its self-check")
+                }
+                None if self.failed_checks.remove(check) => {
+                    tracing::info!(check, "this node passes its self-check again")
+                }
+                _ => {}
+            }
+        }
+        let logged = std::mem::replace(&mut self.link_faults, node.link_faults());
+        for (peer, reason) in self
+            .link_faults
+            .iter()
+            .filter(|fault| !logged.contains(fault))
+        {
+            tracing::warn!(peer, reason, "link to a peer is faulty");
+        }
+    }
+
+    fn update_peer_faults(&mut self, live: &[Member]) {
+        for Member { status, .. } in live {
+            let (peer, reason) = (&status.address, status.faults.join("; "));
+            if !reason.is_empty() && self.faulty_peers.insert(peer.clone()) {
+                tracing::warn!(peer, reason, "peer fails its self-check");
+            } else if reason.is_empty() && status.ready && self.faulty_peers.remove(peer) {
+                tracing::info!(peer, "peer passes its self-check again");
             }
         }
     }

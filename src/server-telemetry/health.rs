@@ -46,9 +46,8 @@ pub enum Phase {
     Starting,
     /// Serving requests.
     Serving,
-    /// Rejecting requests, because the cluster state is too stale for authorization or gossip has
-    /// stopped.
-    Stale,
+    /// Running, but failing its [`SelfCheck`](crate::self_check::SelfCheck).
+    Faulty,
     /// Finishing in-flight requests before shutdown, or drained by an operator.
     Draining,
 }
@@ -422,7 +421,7 @@ mod tests {
             (view(Phase::Serving, four(3)), [200, 200, 200, 412, 200]),
             (view(Phase::Serving, four(2)), [200, 200, 503, 412, 200]),
             (view(Phase::Serving, four(1)), [200, 503, 503, 412, 503]),
-            (view(Phase::Stale, four(4)), [200, 503, 200, 412, 200]),
+            (view(Phase::Faulty, four(4)), [200, 503, 200, 412, 200]),
             (view(Phase::Draining, four(4)), [200, 503, 200, 412, 200]),
             (
                 view(Phase::Serving, vec![set(12, 4, 16, 4)]),

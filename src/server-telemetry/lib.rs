@@ -9,10 +9,12 @@
 pub mod broadcast;
 pub mod health;
 pub mod log_buffer;
+pub mod log_writer;
 pub mod logging;
 pub mod metrics;
 pub mod node_context;
 pub mod request_log;
 pub mod router;
+pub mod self_check;
 pub mod startup_gate;
 pub mod storage_trace;

@@ -19,6 +19,7 @@ use tracing_subscriber::registry::LookupSpan;
 use types::Timestamp;
 
 use crate::broadcast::{Broadcaster, Subscription};
+use crate::log_writer::LogWriter;
 use crate::node_context::NodeContext;
 use crate::storage_trace::TraceEvent;
 
@@ -27,6 +28,8 @@ const CAPACITY: usize = 1000;
 
 /// The most recent log lines, and the subscribers to new ones.
 pub struct LogBuffer {
+    /// The queue for standard error.
+    pub writer: Arc<LogWriter>,
     lines: Mutex<VecDeque<Arc<LogLine>>>,
     broadcaster: Arc<Broadcaster<Arc<LogLine>>>,
 }
@@ -44,6 +47,7 @@ impl LogBuffer {
     /// Creates an empty buffer.
     pub fn new() -> Arc<Self> {
         Arc::new(Self {
+            writer: Arc::default(),
             lines: Mutex::default(),
             broadcaster: Broadcaster::new(),
         })

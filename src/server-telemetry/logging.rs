@@ -29,6 +29,9 @@ pub enum Error {
         /// What is wrong with it.
         reason: String,
     },
+    /// The writer thread could not be started.
+    #[error("cannot start logging: {0}")]
+    Thread(#[from] std::io::Error),
     /// This process already has a global subscriber.
     #[error(transparent)]
     AlreadyInitialized(#[from] TryInitError),
@@ -41,15 +44,17 @@ pub enum Error {
 /// Fails if the log filter is invalid or a subscriber is already installed.
 pub fn start(output: &Output, log_buffer: &Arc<LogBuffer>) -> Result<(), Error> {
     let filter = filter(&output.filter)?;
+    let writer = Arc::clone(&log_buffer.writer);
+    writer.start(stderr())?;
     let logs = match output.format {
         LogFormat::Human => {
             let colours = stderr().is_terminal();
-            fmt::layer().with_ansi(colours).with_writer(stderr).boxed()
+            fmt::layer().with_ansi(colours).with_writer(writer).boxed()
         }
         LogFormat::Json => fmt::layer()
             .json()
             .flatten_event(true)
-            .with_writer(stderr)
+            .with_writer(writer)
             .boxed(),
     };
     let buffer_layer = LogBufferLayer(Arc::clone(log_buffer)).with_filter(filter.clone());
@@ -57,7 +62,12 @@ pub fn start(output: &Output, log_buffer: &Arc<LogBuffer>) -> Result<(), Error> 
     Ok(subscriber.try_init()?)
 }
 
-fn filter(text: &str) -> Result<Targets, Error> {
+/// Parses the value of `SARSEN_LOG`.
+///
+/// # Errors
+///
+/// [`Error::Filter`] if it is invalid.
+pub fn filter(text: &str) -> Result<Targets, Error> {
     let invalid = |reason: String| Error::Filter {
         filter: text.to_owned(),
         reason,

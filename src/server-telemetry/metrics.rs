@@ -13,6 +13,7 @@ mod process;
 mod queue;
 mod render;
 mod replication;
+mod self_check;
 mod snapshot;
 mod state_usage;
 mod usage;

@@ -288,6 +288,8 @@ mod tests {
                 root_mismatch: false,
                 node_ca: cluster_state::CaVersion::default(),
                 state_degraded: false,
+                self_check: Default::default(),
+                dropped_log_lines: 0,
                 gossip_rejected: 0,
                 snapshots: cluster_state::SnapshotStats::default(),
                 certificate_expiry_s: None,

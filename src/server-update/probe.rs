@@ -16,13 +16,11 @@ use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use s3_api::{Quotas, S3Handler, S3HandlerConfig};
 use s3_types::Domains;
-use server_host::clock_ms;
 use server_http::counters::Metrics;
 use server_http::listen::HttpServer;
 use server_node::s3_service::S3Service;
 use tokio::sync::watch;
 use tokio::time::timeout;
-use types::Timestamp;
 
 use crate::Updater;
 
@@ -107,7 +105,7 @@ impl Updater {
             .uri(path)
             .header(HOST, "localhost");
         let mut request = request.body(Full::new(body))?;
-        let (headers, now) = (request.headers_mut(), Timestamp::from_millis(clock_ms()));
+        let (headers, now) = (request.headers_mut(), self.node.cluster_state.now());
         Signer::new(access_key, SecretKey::new(&root.secret_key), "us-east-1").sign(
             method,
             (path, ""),

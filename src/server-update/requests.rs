@@ -13,7 +13,6 @@ use rollout::{
     Control, Error, Gates, Goal, Observation, Plan, RolloutState, SignedManifest, Status, Target,
 };
 use s3_types::{ErrorCode, S3Error};
-use server_host::clock_ms;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -195,7 +194,7 @@ impl Updater {
             goal,
             gates,
             dry_run: options.dry_run,
-            now_ms: clock_ms(),
+            now_ms: self.node.cluster_state.now().as_millis(),
         };
         let id = self
             .change(&|state, observation| state.start(plan.clone(), observation))

@@ -7,6 +7,7 @@
 mod admin_router;
 mod banner;
 mod commands;
+mod panic_hook;
 mod startup;
 mod web_console;
 

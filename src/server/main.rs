@@ -8,6 +8,7 @@ use std::process::ExitCode;
 use server::run;
 use server_config::{Error as ConfigError, ProcessEnvironment, read};
 use server_host::allocator::ZeroizingAllocator;
+use server_telemetry::log_writer::write_with_timeout;
 use server_update::Process;
 
 #[global_allocator]
@@ -45,6 +46,6 @@ fn main() -> ExitCode {
 
 fn fail(line: &str, code: u8) -> ExitCode {
     // There is nowhere left to report a failure of this write.
-    let _ = writeln!(stderr(), "sarsen: {line}");
+    let _ = write_with_timeout(stderr(), format!("sarsen: {line}\n"));
     ExitCode::from(code)
 }

@@ -1,6 +1,6 @@
 //! Builds a node from its configuration, serves requests, and shuts the components down in order.
 
-use std::io::{self, Write};
+use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use server_config::{Config, IdentityConfig, Tls, find_local_node};
 use server_delivery::DiskQueue;
 use server_drives::degraded;
 use server_drives::discovery::{
-    INSPECT_TIMEOUT, Topology, flush_bootstrap_files, maintain_bootstrap_files,
+    INSPECT_TIMEOUT, Topology, flush_bootstrap_files, maintain_bootstrap_files, record_pools,
 };
 use server_drives::drive_handle::is_online;
 use server_drives::reattach::{self, DriveMonitor};
@@ -56,6 +56,7 @@ use server_node::streaming::EventSources;
 use server_node::{ca_rotation, fault_tolerance, rebalance, rebuild, root_credential, status_log};
 use server_telemetry::broadcast::Broadcaster;
 use server_telemetry::log_buffer::LogBuffer;
+use server_telemetry::log_writer::write_with_timeout;
 use server_telemetry::node_context::NodeContext;
 use server_telemetry::request_log::audit::Audit;
 use server_telemetry::request_log::{AuthFailures, RequestLogger, RequestSinks};
@@ -73,6 +74,7 @@ use types::NodeId;
 
 use crate::admin_router::{AdminRouter, bucket_cors_rules};
 use crate::banner::{BannerInfo, ClientTransport, render, transport_warning};
+use crate::panic_hook;
 use crate::web_console::ConsoleListener;
 
 /// An error that prevented the server from starting.
@@ -110,20 +112,25 @@ pub enum Error {
 // The runtime is created here so that the server's futures are not compiled in the binary crate.
 pub(crate) fn serve(config: Config, process: &Arc<Process>) -> Result<(), Error> {
     let control = Arc::<ServiceControl>::default();
+    let log_buffer = start_logging(&config)?;
+    let log = Arc::clone(&log_buffer.writer);
+    panic_hook::install(Arc::clone(&control), Arc::clone(&log));
     let runtime = Runtime::new()?;
     runtime.spawn(keep_blocking_thread_alive());
     let result = runtime.block_on(async {
         tokio::select! {
             biased;
             reason = control.wait_aborted() => Err(Error::Aborted(reason)),
-            result = Box::pin(run(config, &control, process)) => result,
+            result = Box::pin(run(config, &control, process, log_buffer)) => result,
         }
     });
     runtime.shutdown_background();
+    log.drain();
     match result {
         Ok(()) if control.should_restart() => Ok(process.restart()?),
         Err(Error::Cluster(error @ ClusterError::Detached)) => {
             tracing::warn!(%error, "restarting to look for the offline drives again");
+            log.drain();
             Ok(process.restart()?)
         }
         result => result.map(|()| process.announce_stop()),
@@ -200,8 +207,8 @@ async fn run(
     config: Config,
     control: &Arc<ServiceControl>,
     process: &Arc<Process>,
+    log_buffer: Arc<LogBuffer>,
 ) -> Result<(), Error> {
-    let log_buffer = start_logging(&config)?;
     let mut stop = StopSignals::listen(control, process.is_supervised())?;
     let hangups = hangups()?;
     raise_file_limit();
@@ -277,6 +284,7 @@ async fn run(
 
 /// Runs the steps of startup that change nothing. The server may be running meanwhile. Blocks.
 pub(crate) fn check(config: &Config) -> Result<(), Error> {
+    logging::filter(&config.output.filter)?;
     erasure::self_test().map_err(|_| Error::SelfTest)?;
     let interfaces = interfaces();
     // The other modes generate missing files.
@@ -494,7 +502,7 @@ async fn start_node(
 ) -> Result<(StartedNode, Arc<Keyring>, Arc<Notifier>), Error> {
     let started = match acceptor {
         Some(acceptor) => server_cluster::start_node(config, acceptor, control).await?,
-        None => start_single_node(config).await?,
+        None => start_single_node(config, control).await?,
     };
     let notifier = start_notifier(config, &started, listening);
     let rules = queue_rules(config, &started, &notifier);
@@ -739,6 +747,10 @@ impl BackgroundTasks {
             Arc::clone(&cluster_state),
             used,
         ));
+        tasks.spawn(record_pools(
+            Arc::clone(&topology),
+            Arc::clone(&cluster_state),
+        ));
         tasks.spawn(maintenance::cancel_stale_deletions(Arc::clone(
             &cluster_state,
         )));
@@ -781,7 +793,7 @@ fn start_maintenance(
     started: &StartedNode,
     tasks: &mut JoinSet<()>,
 ) -> Maintenance {
-    let conditions = ClusterConditions::new(started.cluster_handle.as_ref(), &metrics.demand);
+    let conditions = ClusterConditions::new(started, &metrics.demand);
     let sinks = Arc::clone(sinks);
     let scanner = LifecycleScanner::new(
         Arc::clone(&started.cluster_state),
@@ -909,7 +921,7 @@ fn announce(
         secret_location: node.topology.secret_location.backup_advice(),
         root_disabled: config.trust.root_disabled,
     };
-    io::stdout().write_all(render(config.output.banner, &info).as_bytes())?;
+    write_with_timeout(io::stdout(), render(config.output.banner, &info))?;
     // Test fixtures written for MinIO's container wait for this exact text.
     tracing::info!("S3 API: ready");
     Ok(())

@@ -18,7 +18,6 @@ use iam::IncomingBody;
 use parking_lot::Mutex;
 use server_certs::trust::client_config;
 use server_config::Config;
-use server_host::clock_ms;
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, HttpServer, Service};
 use server_node::local_node::LocalNode;
@@ -127,6 +126,10 @@ impl<S: Service> Backend for NodeBackend<S> {
         })
     }
 
+    fn now(&self) -> Timestamp {
+        self.cluster_state.now()
+    }
+
     fn settings(&self) -> Arc<ApiSettings> {
         let mut cached = self.settings.lock();
         let state = self.cluster_state.view();
@@ -141,7 +144,7 @@ impl<S: Service> Backend for NodeBackend<S> {
 
     fn current_cookie_key(&self) -> BoxFuture<'_, Option<CookieKey>> {
         Box::pin(async move {
-            let now = Timestamp::from_millis(clock_ms());
+            let now = self.cluster_state.now();
             let (id, _) = self.cluster_state.session_key(now).await.ok()?;
             self.cookie_key(id)
         })

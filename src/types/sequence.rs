@@ -111,7 +111,7 @@ impl fmt::Debug for SequenceNumber {
     }
 }
 
-/// Identifies a bucket by the generation and index of the Raft entry that created it.
+/// Identifies a bucket by a random number or, below format level 5, by the epoch of its creation.
 ///
 /// A bucket that is deleted and re-created gets a new ID, so its old records never become visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

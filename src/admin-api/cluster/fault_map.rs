@@ -53,9 +53,10 @@ impl FaultMapRequest {
         }
         let mut is_healthy = true;
         for set in map.sets.iter().filter(|set| set.in_use) {
+            // Every drive stores a shard of each object, so the smallest one is the limit.
             let usable = |bytes: fn(&MapDrive) -> u64| {
-                set.drives.iter().map(bytes).sum::<u64>() / set.drives.len() as u64
-                    * set.data as u64
+                let reporting = set.drives.iter().filter(|drive| drive.total_bytes > 0);
+                reporting.map(bytes).min().unwrap_or(0) * set.data as u64
             };
             map.usable_bytes += usable(|drive| drive.total_bytes);
             map.usable_free_bytes += usable(|drive| drive.free_bytes);

@@ -10,9 +10,9 @@ use s3_types::{ErrorCode, Query, S3Error};
 use serde_json::{Map, Value, json};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
+use tracing::Instrument;
 use types::parse_duration;
 
-use crate::clock::now;
 use crate::context::AdminContext;
 use crate::deployment::host_metrics::{HostMetrics, HostMetricsByNode, from_hundredths};
 use crate::deployment::{Deployment, Drive, DriveState, Node};
@@ -98,7 +98,7 @@ impl MetricsRequest {
     ) {
         for number in 1..=self.count {
             let (hosts, nodes) = (deployment.host_metrics().await, deployment.nodes());
-            let collected_at = format_time(now().as_millis());
+            let collected_at = format_time(cluster_state.now().as_millis());
             let mut sample = self.sample(&collected_at, &hosts, &nodes);
             if self.kinds & JOBS > 0 {
                 let jobs = batch::metrics(&cluster_state.view(), &self.job);
@@ -296,7 +296,11 @@ pub(crate) fn stream(
     let deployment = Arc::clone(&ctx.deployment);
     ctx.streams.stream_lines(|| {
         let (sender, lines) = mpsc::channel(1);
-        tokio::spawn(request.send_samples(deployment, Arc::clone(&ctx.cluster_state), sender));
+        tokio::spawn(
+            request
+                .send_samples(deployment, Arc::clone(&ctx.cluster_state), sender)
+                .in_current_span(),
+        );
         lines
     })
 }

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use drive::{Drive, MemoryDrive};
 use futures_util::FutureExt;
 use openraft::storage::{RaftLogStorageExt, RaftStateMachine};
-use openraft::testing::log_id;
 use serde_json::json;
 
 use super::*;
 use crate::mirror::{self, Mirror, RecordChange};
+use crate::raft::log_id;
 use crate::snapshot::EncodedSnapshot;
 use crate::view::StateImage;
 use crate::{ClusterSecret, ClusterStateConfig, Error, LocalRaftState, NodeConfig, StateCipher};
@@ -149,9 +149,8 @@ async fn assert_stops(receive: impl AsyncFnOnce(&ClusterState, u64)) {
 #[tokio::test(start_paused = true)]
 async fn received_too_new_entry_or_snapshot_stops_node_without_writes() {
     for kind in 0..2 {
-        let entry = |index| -> Entry<TypeConfig> {
-            serde_json::from_slice(&too_new_entries(index)[kind]).unwrap()
-        };
+        let entry =
+            |index| -> Entry { serde_json::from_slice(&too_new_entries(index)[kind]).unwrap() };
         assert_stops(async |node, index| node.machine.apply_fetched(0, &[entry(index)])).await;
         assert_stops(async |node, index| {
             let mut log = node.log.clone();

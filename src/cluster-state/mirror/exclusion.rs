@@ -3,6 +3,9 @@
 //! A pool with more than half of its local drives down is excluded from the mirror's majority. The
 //! other pools record that, so the pool's copy is replaced, not read, when it returns. A pool that
 //! is too full to store a snapshot in chunks is excluded in the same way (decision 0039).
+//!
+//! The unit of exclusion is called a group. On a cluster node with only two drives, each drive is a
+//! group, because a majority would need both (decision 0075).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,19 +23,62 @@ use super::{
 use crate::error::Error;
 use crate::record_cipher::StateCipher;
 
-/// Name of the record that holds the [`History`]. Absent until a pool is first excluded.
+/// Name of the record that holds the [`History`]. Absent until a group is first excluded.
 pub(super) const HISTORY_RECORD: &str = "exclusions";
-/// Minimum time between attempts to readmit a pool.
+/// Minimum time between attempts to readmit a group.
 const READMIT_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Group numbers below this one are pool numbers.
+const FIRST_DRIVE_GROUP: u16 = 0x8000;
 
 type Drives = Vec<Arc<dyn Drive>>;
+
+/// How a node's drives form groups.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Grouping {
+    #[default]
+    ByPool,
+    ByDrive,
+}
+
+impl Grouping {
+    fn new(drives: &[Arc<dyn Drive>], fallback: PeerFallback, history: &History) -> Self {
+        // A forced recovery does not use the peers, but must read the drives as the server did.
+        let has_peers = matches!(fallback, PeerFallback::Available | PeerFallback::Required)
+            || history
+                .changes
+                .keys()
+                .any(|group| *group >= FIRST_DRIVE_GROUP);
+        if has_peers && drives.len() == 2 && groups_of(Self::ByPool, drives).len() == 1 {
+            Self::ByDrive
+        } else {
+            Self::ByPool
+        }
+    }
+
+    /// Returns the pool number, or for a single drive a number above all pools.
+    pub(super) fn group_of(self, drive: &Arc<dyn Drive>) -> u16 {
+        let identity = drive.identity();
+        match self {
+            Self::ByPool => identity.pool,
+            Self::ByDrive => {
+                FIRST_DRIVE_GROUP | identity.set << 8 | u16::from(identity.drive_index)
+            }
+        }
+    }
+
+    /// Returns the paths of a group's drives, for messages.
+    fn paths(self, group: u16, drives: &[Arc<dyn Drive>]) -> String {
+        let members = drives.iter().filter(|drive| self.group_of(drive) == group);
+        Vec::from_iter(members.map(|drive| drive.endpoint())).join(", ")
+    }
+}
 
 /// A version vector of exclusions. Two copies have diverged if neither covers the other.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct History {
     /// Generation of the last forced recovery, which supersedes all earlier histories.
     generation: u64,
-    /// Exclusions plus readmissions of each pool: odd while it is excluded.
+    /// Exclusions plus readmissions of each group: odd while it is excluded.
     changes: BTreeMap<u16, u64>,
 }
 
@@ -43,16 +89,16 @@ impl History {
         serde_json::from_slice(&cipher.decrypt(&key, record)?.1).ok()
     }
 
-    fn count(&self, pool: u16) -> u64 {
-        self.changes.get(&pool).copied().unwrap_or(0)
+    fn count(&self, group: u16) -> u64 {
+        self.changes.get(&group).copied().unwrap_or(0)
     }
 
-    fn excludes(&self, pool: u16) -> bool {
-        self.count(pool) % 2 == 1
+    fn excludes(&self, group: u16) -> bool {
+        self.count(group) % 2 == 1
     }
 
     fn covers(&self, other: &Self) -> bool {
-        let is_covered = |(pool, count): (&u16, &u64)| self.count(*pool) >= *count;
+        let is_covered = |(group, count): (&u16, &u64)| self.count(*group) >= *count;
         match self.generation == other.generation {
             true => other.changes.iter().all(is_covered),
             false => self.generation > other.generation,
@@ -65,8 +111,8 @@ impl History {
             return other.clone();
         }
         if other.generation == self.generation {
-            for (pool, count) in &other.changes {
-                self.changes.insert(*pool, self.count(*pool).max(*count));
+            for (group, count) in &other.changes {
+                self.changes.insert(*group, self.count(*group).max(*count));
             }
         }
         self
@@ -76,16 +122,19 @@ impl History {
 /// The drives that the mirror neither writes nor counts.
 #[derive(Default)]
 pub(super) struct Exclusions {
+    pub(super) grouping: Grouping,
     drives: Drives,
     history: History,
     retry_at: Option<Instant>,
-    /// Whether the snapshot needs chunks, so that a full pool cannot be readmitted.
+    /// Whether the snapshot needs chunks, so that a full group cannot be readmitted.
     pub(super) needs_space: bool,
+    /// Whether a group lacks a write that the recorded position may not cover yet.
+    pub(super) is_position_due: bool,
 }
 
-/// Counts the replies to one write by pool. Any counted pool may be the only survivor, so a write
+/// Counts the replies to one write by group. Any counted group may be the only survivor, so a write
 /// waits until each has stored it on a majority of its drives or has no reply outstanding.
-pub(super) struct PoolReplies(BTreeMap<u16, ReplyCount>);
+pub(super) struct GroupReplies(BTreeMap<u16, ReplyCount>);
 
 #[derive(Default)]
 struct ReplyCount {
@@ -94,20 +143,27 @@ struct ReplyCount {
     stored: usize,
 }
 
-impl PoolReplies {
-    pub(super) fn new(drives: &[Arc<dyn Drive>]) -> Self {
-        let mut pools: BTreeMap<u16, ReplyCount> = BTreeMap::new();
+impl GroupReplies {
+    pub(super) fn new(grouping: Grouping, drives: &[Arc<dyn Drive>]) -> Self {
+        let mut groups: BTreeMap<u16, ReplyCount> = BTreeMap::new();
         for drive in drives {
-            pools.entry(drive.identity().pool).or_default().drives += 1;
+            groups.entry(grouping.group_of(drive)).or_default().drives += 1;
         }
-        Self(pools)
+        Self(groups)
     }
 
-    pub(super) fn record(&mut self, pool: u16, is_stored: bool) {
-        if let Some(count) = self.0.get_mut(&pool) {
+    pub(super) fn record(&mut self, group: u16, is_stored: bool) {
+        if let Some(count) = self.0.get_mut(&group) {
             count.replied += 1;
             count.stored += usize::from(is_stored);
         }
+    }
+
+    /// Whether a read of one group alone could miss the write.
+    pub(super) fn is_any_behind(&self) -> bool {
+        self.0
+            .values()
+            .any(|count| 2 * count.stored <= count.drives)
     }
 
     pub(super) fn is_complete(&self) -> bool {
@@ -116,13 +172,16 @@ impl PoolReplies {
     }
 }
 
-fn pools_of(drives: &[Arc<dyn Drive>]) -> BTreeSet<u16> {
-    drives.iter().map(|drive| drive.identity().pool).collect()
+fn groups_of(grouping: Grouping, drives: &[Arc<dyn Drive>]) -> BTreeSet<u16> {
+    drives
+        .iter()
+        .map(|drive| grouping.group_of(drive))
+        .collect()
 }
 
-/// Returns the pools in which at least half of these drives accept writes.
-fn working_pools(drives: &[Arc<dyn Drive>]) -> BTreeSet<u16> {
-    pools_where(drives, |status| {
+/// Returns the groups in which at least half of these drives accept writes.
+fn working_groups(grouping: Grouping, drives: &[Arc<dyn Drive>]) -> BTreeSet<u16> {
+    groups_where(grouping, drives, |status| {
         !matches!(status, Status::Offline(_) | Status::ReadOnly)
     })
 }
@@ -131,12 +190,16 @@ fn accepts_chunks(status: &Status) -> bool {
     matches!(status, Status::Online | Status::Rebuilding)
 }
 
-/// Returns the pools in which at least half of these drives have a usable status.
-fn pools_where(drives: &[Arc<dyn Drive>], is_usable: fn(&Status) -> bool) -> BTreeSet<u16> {
+/// Returns the groups in which at least half of these drives have a usable status.
+fn groups_where(
+    grouping: Grouping,
+    drives: &[Arc<dyn Drive>],
+    is_usable: fn(&Status) -> bool,
+) -> BTreeSet<u16> {
     let mut surplus: BTreeMap<u16, i32> = BTreeMap::new();
     for drive in drives {
         let is_down = !is_usable(&drive.status());
-        *surplus.entry(drive.identity().pool).or_default() += if is_down { -1 } else { 1 };
+        *surplus.entry(grouping.group_of(drive)).or_default() += if is_down { -1 } else { 1 };
     }
     surplus.retain(|_, surplus| *surplus >= 0);
     surplus.into_keys().collect()
@@ -144,27 +207,35 @@ fn pools_where(drives: &[Arc<dyn Drive>], is_usable: fn(&Status) -> bool) -> BTr
 
 /// Returns the drives of which a majority must store a node's cluster state.
 pub fn without_failed_pools(mut drives: Vec<Arc<dyn Drive>>) -> Vec<Arc<dyn Drive>> {
-    let working = working_pools(&drives);
-    drives.retain(|drive| working.is_empty() || working.contains(&drive.identity().pool));
+    let grouping = Grouping::ByPool;
+    let working = working_groups(grouping, &drives);
+    drives.retain(|drive| working.is_empty() || working.contains(&grouping.group_of(drive)));
     drives
 }
 
 impl Exclusions {
+    /// Whether one of two drives is excluded, so that only the recorded position can show which of
+    /// them is current.
+    pub(super) fn relies_on_position(&self) -> bool {
+        matches!(self.grouping, Grouping::ByDrive) && !self.drives.is_empty()
+    }
+
     /// Returns how many of the counted drives must respond at startup. Half suffice to read, if a
-    /// pool has returned that completes the majority for writes.
+    /// group has returned that completes the majority for writes.
     pub(super) fn quorum(&self, counted: usize) -> usize {
-        match working_pools(&self.drives).is_empty() {
+        let grouping = self.grouping;
+        match working_groups(grouping, &self.drives).is_empty() {
             true => counted / 2 + 1,
             false => counted.div_ceil(2),
         }
     }
 
-    /// Removes failed and outdated pools from `drives` at startup. If pools have diverged, a
+    /// Removes failed and outdated groups from `drives` at startup. If groups have diverged, a
     /// cluster node must discard its copy: `fallback` is changed to that effect.
     ///
     /// # Errors
     ///
-    /// [`Error::Diverged`] if pools have diverged and no other node can supply the state.
+    /// [`Error::Diverged`] if groups have diverged and no other node can supply the state.
     pub(super) async fn load(
         drives: &mut Drives,
         cipher: &StateCipher,
@@ -173,15 +244,18 @@ impl Exclusions {
         let scans = scan_all(drives, b"raft/exclusions").await;
         let read = |scan: &Vec<RawRecord>| History::read(scan, cipher);
         let histories: Vec<History> = scans.iter().flatten().filter_map(read).collect();
+        let history = histories.iter().fold(History::default(), History::merge);
+        let grouping = Grouping::new(drives, *fallback, &history);
         let mut this = Self {
-            history: histories.iter().fold(History::default(), History::merge),
+            grouping,
+            history,
             ..Self::default()
         };
         let has_diverged =
             !histories.is_empty() && !histories.iter().any(|it| it.covers(&this.history));
-        let working = working_pools(drives);
-        let mut current = pools_of(drives);
-        current.retain(|pool| !this.history.excludes(*pool));
+        let working = working_groups(grouping, drives);
+        let mut current = groups_of(grouping, drives);
+        current.retain(|group| !this.history.excludes(*group));
         let is_outdated =
             !current.is_empty() && !working.is_empty() && current.is_disjoint(&working);
         match fallback {
@@ -193,40 +267,45 @@ impl Exclusions {
             _ => this.keep_only(drives, &current),
         }
         // Without a copy on the remaining drives, an empty state would replace the real one.
-        let working = working_pools(drives);
-        if working != pools_of(drives) && has_records(drives, &working).await {
+        let working = working_groups(grouping, drives);
+        if working != groups_of(grouping, drives) && has_records(grouping, drives, &working).await {
             this.keep_only(drives, &working);
         }
         Ok(this)
     }
 
-    /// Excludes all other pools, unless none would remain.
-    fn keep_only(&mut self, drives: &mut Drives, pools: &BTreeSet<u16>) {
-        if pools.is_empty() {
+    /// Excludes all other groups, unless none would remain.
+    fn keep_only(&mut self, drives: &mut Drives, groups: &BTreeSet<u16>) {
+        let grouping = self.grouping;
+        if groups.is_empty() {
             return;
         }
-        for pool in pools_of(drives).difference(pools) {
+        for group in groups_of(grouping, drives).difference(groups) {
             tracing::info!(
-                pool,
-                "no longer storing the cluster state on this pool's local drives"
+                drives = grouping.paths(*group, drives),
+                "no longer storing the cluster state on these drives"
             );
         }
-        let is_kept = |drive: &Arc<dyn Drive>| pools.contains(&drive.identity().pool);
+        let is_kept = |drive: &Arc<dyn Drive>| groups.contains(&grouping.group_of(drive));
         let excluded = drives.iter().filter(|drive| !is_kept(drive));
         self.drives.extend(excluded.cloned());
         drives.retain(is_kept);
     }
 }
 
-async fn has_records(drives: &[Arc<dyn Drive>], pools: &BTreeSet<u16>) -> bool {
+async fn has_records(
+    grouping: Grouping,
+    drives: &[Arc<dyn Drive>],
+    groups: &BTreeSet<u16>,
+) -> bool {
     let mut drives = drives.to_vec();
-    drives.retain(|drive| pools.contains(&drive.identity().pool));
+    drives.retain(|drive| groups.contains(&grouping.group_of(drive)));
     let scans = scan_all(&drives, PREFIX).await;
     scans.iter().flatten().any(|scan| !scan.is_empty())
 }
 
 impl Mirror {
-    /// Excludes failed pools and readmits returned ones without waiting for the next write.
+    /// Excludes failed groups and readmits returned ones without waiting for the next write.
     pub(crate) async fn refresh_pools(&mut self) -> Result<(), Error> {
         match self.update_exclusions().await? {
             Some(_) => self.write(&[]).await,
@@ -234,16 +313,17 @@ impl Mirror {
         }
     }
 
-    /// Excludes the pools that are too full to store chunks, if the others can form a quorum.
+    /// Excludes the groups that are too full to store chunks, if the others can form a quorum.
     pub(super) async fn exclude_full_pools(&mut self) -> Result<(), Error> {
+        let grouping = self.exclusions.grouping;
         self.exclusions.needs_space = true;
-        let kept = pools_where(&self.drives, accepts_chunks);
-        if kept == pools_of(&self.drives) {
+        let kept = groups_where(grouping, &self.drives, accepts_chunks);
+        if kept == groups_of(grouping, &self.drives) {
             return Ok(());
         }
         let mut drives = self.drives.clone();
-        drives.retain(|drive| kept.contains(&drive.identity().pool));
-        // The majority that stored an earlier record may lie in the full pools.
+        drives.retain(|drive| kept.contains(&grouping.group_of(drive)));
+        // The majority that stored an earlier record may lie in the full groups.
         let scans = scan_within(&drives, PREFIX, Duration::ZERO).await;
         let mut updated = 0;
         for (drive, scan) in drives.iter().zip(scans) {
@@ -256,33 +336,37 @@ impl Mirror {
         if 2 * updated <= drives.len() {
             return Ok(());
         }
-        for pool in pools_of(&self.drives).difference(&kept) {
-            tracing::warn!(pool, "pool is too full to store the cluster state");
+        for group in groups_of(grouping, &self.drives).difference(&kept) {
+            tracing::warn!(
+                drives = grouping.paths(*group, &self.drives),
+                "drives are too full to store the cluster state"
+            );
         }
         self.exclusions.keep_only(&mut self.drives, &kept);
         self.refresh_pools().await?;
-        // The exclusion is durable now, so the next attempt to readmit marks the full pools.
+        // The exclusion is durable now, so the next attempt to readmit marks the full groups.
         self.exclusions.retry_at = None;
         self.refresh_pools().await
     }
 
     /// Updates the counted drives. Returns the record that the next write must include, if any.
     pub(super) async fn update_exclusions(&mut self) -> Result<Option<RecordChange>, Error> {
+        let grouping = self.exclusions.grouping;
         let retry_at = self.exclusions.retry_at;
         if retry_at.is_none_or(|due| due <= Instant::now()) {
-            for pool in working_pools(&self.exclusions.drives) {
-                if !self.readmit(pool).await? {
+            for group in working_groups(grouping, &self.exclusions.drives) {
+                if !self.readmit(group).await? {
                     self.exclusions.retry_at = Some(Instant::now() + READMIT_RETRY_INTERVAL);
                 }
             }
         }
-        let working = working_pools(&self.drives);
+        let working = working_groups(grouping, &self.drives);
         self.exclusions.keep_only(&mut self.drives, &working);
-        let excluded = pools_of(&self.exclusions.drives);
+        let excluded = groups_of(grouping, &self.exclusions.drives);
         let history = &mut self.exclusions.history;
-        for pool in pools_of(&self.drives).union(&excluded) {
-            if history.excludes(*pool) != excluded.contains(pool) {
-                *history.changes.entry(*pool).or_default() += 1;
+        for group in groups_of(grouping, &self.drives).union(&excluded) {
+            if history.excludes(*group) != excluded.contains(group) {
+                *history.changes.entry(*group).or_default() += 1;
             }
         }
         history.generation = history.generation.max(self.sequence >> 48);
@@ -296,12 +380,14 @@ impl Mirror {
         Ok((!is_stored).then_some(RecordChange { name, content }))
     }
 
-    /// Replaces a pool's copy with the current one. Returns whether the pool counts again.
-    async fn readmit(&mut self, pool: u16) -> Result<bool, Error> {
+    /// Replaces a group's copy with the current one. Returns whether the group counts again.
+    async fn readmit(&mut self, group: u16) -> Result<bool, Error> {
+        let grouping = self.exclusions.grouping;
         let excluded = self.exclusions.drives.iter().cloned();
-        let (drives, rest): (Drives, Drives) = excluded.partition(|it| it.identity().pool == pool);
-        let is_full =
-            self.exclusions.needs_space && pools_where(&drives, accepts_chunks).is_empty();
+        let (drives, rest): (Drives, Drives) =
+            excluded.partition(|it| grouping.group_of(it) == group);
+        let is_full = self.exclusions.needs_space
+            && groups_where(grouping, &drives, accepts_chunks).is_empty();
         let history_key = record_key(HISTORY_RECORD);
         let prefix = if is_full { &history_key[..] } else { PREFIX };
         let scans = scan_within(&drives, prefix, Duration::ZERO).await;
@@ -309,13 +395,17 @@ impl Mirror {
             History::read(scan, &self.cipher).is_some_and(|it| !self.exclusions.history.covers(&it))
         };
         if scans.iter().flatten().any(has_diverged) {
-            tracing::error!(pool, "{}", Error::Diverged);
+            tracing::error!(
+                drives = grouping.paths(group, &drives),
+                "{}",
+                Error::Diverged
+            );
             return Ok(false);
         }
         if is_full {
             let copies = drives.iter().zip(&scans);
             let copies = copies.filter_map(|(drive, scan)| Some((drive, scan.as_ref().ok()?)));
-            join_all(copies.map(|(drive, scan)| self.mark_outdated(drive.as_ref(), scan))).await;
+            join_all(copies.map(|(drive, scan)| self.mark_outdated(drive, scan))).await;
             return Ok(false);
         }
         let mut updated = 0;
@@ -327,22 +417,23 @@ impl Mirror {
             return Ok(false);
         }
         tracing::info!(
-            pool,
-            "storing the cluster state on this pool's local drives again"
+            drives = grouping.paths(group, &drives),
+            "storing the cluster state on these drives again"
         );
         self.drives.extend(drives);
         self.exclusions.drives = rest;
         Ok(true)
     }
 
-    /// Records on a drive that its pool is excluded, so that a start without the other pools does
-    /// not use its copy. The next attempt to readmit the pool repeats a failed write.
-    async fn mark_outdated(&self, drive: &dyn Drive, scan: &[RawRecord]) {
-        let (key, pool) = (record_key(HISTORY_RECORD), drive.identity().pool);
+    /// Records on a drive that its group is excluded, so that a start without the other groups does
+    /// not use its copy. The next attempt to readmit the group repeats a failed write.
+    async fn mark_outdated(&self, drive: &Arc<dyn Drive>, scan: &[RawRecord]) {
+        let grouping = self.exclusions.grouping;
+        let (key, group) = (record_key(HISTORY_RECORD), grouping.group_of(drive));
         let Some((sequence, content)) = self.newest.get(&key) else {
             return;
         };
-        let excludes = |history: Option<History>| history.is_some_and(|it| it.excludes(pool));
+        let excludes = |history: Option<History>| history.is_some_and(|it| it.excludes(group));
         if excludes(serde_json::from_slice(content).ok())
             && !excludes(History::read(scan, &self.cipher))
             && let Ok(write) = encrypted_write(&self.cipher, key, *sequence, content)

@@ -6,11 +6,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
-use openraft::{BasicNode, LogIdOptionExt, Raft, SnapshotMeta};
+use openraft::LogIdOptionExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::{StateMachine, TypeConfig};
+use super::{Raft, StateMachine};
 use crate::command::Command;
 use crate::error::Error;
 use crate::handle::RETRY_DELAY;
@@ -100,7 +99,7 @@ impl StateMachine {
     }
 
     /// Triggers snapshots, at least `entries_min` small entries apart, until Raft stops.
-    pub(crate) async fn compact(self, raft: Raft<TypeConfig>, entries_min: u64) {
+    pub(crate) async fn compact(self, raft: Raft, entries_min: u64) {
         let mut schedule = self.schedule.subscribe();
         loop {
             let due = schedule.wait_for(|it| it.is_due(entries_min)).await;
@@ -182,16 +181,12 @@ impl StateMachine {
     /// Replaces the state with the leader's snapshot.
     ///
     /// Raft cannot continue on this node without it, so storing it is retried until shutdown.
-    pub(super) async fn install(
-        &self,
-        meta: SnapshotMeta<u64, BasicNode>,
-        encoded: Bytes,
-    ) -> Result<(), Error> {
-        let (image, stored) = offload(json_len(&encoded), move || {
-            let mut image: StateImage = decode(&encoded)?;
-            image.last = meta.last_log_id;
-            image.membership = meta.last_membership.clone();
-            Ok((image, EncodedSnapshot::new(meta, &encoded)?))
+    pub(super) async fn install(&self, stored: EncodedSnapshot) -> Result<(), Error> {
+        let (image, stored) = offload(json_len(&stored.image), move || {
+            let mut image: StateImage = decode(&stored.image)?;
+            image.last = stored.meta.last_log_id;
+            image.membership = stored.meta.last_membership.clone();
+            Ok((image, stored))
         })
         .await?;
         let replaced_len = self.snapshot_stats().bytes;

@@ -2,11 +2,19 @@
 
 use drive::{Fault, MemoryDrive};
 use openraft::storage::RaftLogStorageExt;
-use openraft::testing::{StoreBuilder, Suite, blank_ent, log_id};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::{EntryPayload, StorageError};
 
 use super::*;
 use crate::record_cipher::StateCipher;
 use crate::secret::ClusterSecret;
+
+fn blank_ent(term: u64, leader: u64, index: u64) -> Entry {
+    Entry {
+        log_id: log_id(term, leader, index),
+        payload: EntryPayload::Blank,
+    }
+}
 
 #[derive(Clone)]
 struct Drives([MemoryDrive; 3]);
@@ -50,7 +58,8 @@ struct CrashChecked<T>(T, Drives);
 
 impl CrashChecked<LogStore> {
     /// Compares raw records, because the suite creates logs with gaps, which cannot be opened.
-    async fn check_durable(&self) -> Result<(), RaftStorageError> {
+    async fn check_durable(&self) -> io::Result<()> {
+        self.0.flush().await?;
         let (_, mut records) = self.1.crash_and_reopen().await;
         let log = self.0.log.read();
         assert_eq!(
@@ -69,19 +78,10 @@ impl CrashChecked<LogStore> {
     }
 }
 
-impl RaftLogReader<TypeConfig> for CrashChecked<LogStore> {
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + Send>(
-        &mut self,
-        range: RB,
-    ) -> Result<Vec<Entry<TypeConfig>>, RaftStorageError> {
-        self.0.try_get_log_entries(range).await
-    }
-}
-
 impl RaftLogStorage<TypeConfig> for CrashChecked<LogStore> {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, RaftStorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         self.0.get_log_state().await
     }
 
@@ -89,35 +89,24 @@ impl RaftLogStorage<TypeConfig> for CrashChecked<LogStore> {
         self.0.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<u64>) -> Result<(), RaftStorageError> {
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         self.0.save_vote(vote).await.and(self.check_durable().await)
     }
 
-    async fn read_vote(&mut self) -> Result<Option<Vote<u64>>, RaftStorageError> {
-        self.0.read_vote().await
-    }
-
-    async fn save_committed(
-        &mut self,
-        committed: Option<LogId<u64>>,
-    ) -> Result<(), RaftStorageError> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.0
             .save_committed(committed)
             .await
             .and(self.check_durable().await)
     }
 
-    async fn read_committed(&mut self) -> Result<Option<LogId<u64>>, RaftStorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         self.0.read_committed().await
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        done: LogFlushed<TypeConfig>,
-    ) -> Result<(), RaftStorageError>
+    async fn append<I>(&mut self, entries: I, done: IOFlushed<TypeConfig>) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<TypeConfig>, IntoIter: Send> + Send,
+        I: IntoIterator<Item = Entry, IntoIter: Send> + Send,
     {
         self.0
             .append(entries, done)
@@ -125,11 +114,14 @@ impl RaftLogStorage<TypeConfig> for CrashChecked<LogStore> {
             .and(self.check_durable().await)
     }
 
-    async fn truncate(&mut self, from: LogId<u64>) -> Result<(), RaftStorageError> {
-        self.0.truncate(from).await.and(self.check_durable().await)
+    async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        self.0
+            .truncate_after(last)
+            .await
+            .and(self.check_durable().await)
     }
 
-    async fn purge(&mut self, through: LogId<u64>) -> Result<(), RaftStorageError> {
+    async fn purge(&mut self, through: LogId) -> io::Result<()> {
         // The suite purges without snapshots.
         self.0.snapshot_end.send_replace(Some(through.index + 1));
         self.0.purge(through).await.and(self.check_durable().await)
@@ -148,7 +140,9 @@ impl CrashChecked<StateMachine> {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for CrashChecked<StateMachine> {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, RaftStorageError> {
+    type SnapshotData = EncodedSnapshot;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let built = self.0.build_snapshot().await;
         self.check_durable().await;
         built
@@ -156,17 +150,16 @@ impl RaftSnapshotBuilder<TypeConfig> for CrashChecked<StateMachine> {
 }
 
 impl RaftStateMachine<TypeConfig> for CrashChecked<StateMachine> {
+    type SnapshotData = EncodedSnapshot;
     type SnapshotBuilder = Self;
 
-    async fn applied_state(
-        &mut self,
-    ) -> Result<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>), RaftStorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         self.0.applied_state().await
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>, RaftStorageError>
+    async fn apply<S>(&mut self, entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = Entry<TypeConfig>, IntoIter: Send> + Send,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + Send,
     {
         let applied = self.0.apply(entries).await;
         self.check_durable().await;
@@ -177,23 +170,17 @@ impl RaftStateMachine<TypeConfig> for CrashChecked<StateMachine> {
         Self(self.0.clone(), self.1.clone())
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<SnapshotData>, RaftStorageError> {
-        self.0.begin_receiving_snapshot().await
-    }
-
     async fn install_snapshot(
         &mut self,
-        meta: &SnapshotMeta<u64, BasicNode>,
-        snapshot: Box<SnapshotData>,
-    ) -> Result<(), RaftStorageError> {
+        meta: &SnapshotMeta,
+        snapshot: EncodedSnapshot,
+    ) -> io::Result<()> {
         self.0.install_snapshot(meta, snapshot).await?;
         self.check_durable().await;
         Ok(())
     }
 
-    async fn get_current_snapshot(
-        &mut self,
-    ) -> Result<Option<Snapshot<TypeConfig>>, RaftStorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
         self.0.get_current_snapshot().await
     }
 }
@@ -205,7 +192,8 @@ impl StoreBuilder<TypeConfig, CrashChecked<LogStore>, CrashChecked<StateMachine>
 {
     async fn build(
         &self,
-    ) -> Result<((), CrashChecked<LogStore>, CrashChecked<StateMachine>), RaftStorageError> {
+    ) -> Result<((), CrashChecked<LogStore>, CrashChecked<StateMachine>), StorageError<TypeConfig>>
+    {
         let drives = Drives::new();
         let (log, machine) = drives.open().await;
         Ok((
@@ -216,25 +204,29 @@ impl StoreBuilder<TypeConfig, CrashChecked<LogStore>, CrashChecked<StateMachine>
     }
 }
 
-#[test]
-fn passes_openraft_storage_suite() {
-    Suite::test_all(MemoryStoreBuilder).unwrap();
+#[tokio::test(start_paused = true)]
+async fn passes_openraft_storage_suite() {
+    Suite::test_all(MemoryStoreBuilder).await.unwrap();
 }
 
 #[tokio::test]
 async fn stale_drive_does_not_restore_truncated_entries() {
     let drives = Drives::new();
     let (mut log, machine) = drives.open().await;
-    machine.save_joining(true).await.unwrap();
+    machine.save_rejoining(true).await.unwrap();
     let entries = (0..4).map(|index| blank_ent(1, 1, index));
     log.blocking_append(entries).await.unwrap();
     drives.set_offline(&[2]);
-    machine.save_joining(false).await.unwrap();
-    log.truncate(log_id(1, 1, 1)).await.unwrap();
+    machine.save_rejoining(false).await.unwrap();
+    log.truncate_after(Some(log_id(1, 1, 0))).await.unwrap();
     log.blocking_append([blank_ent(2, 1, 1)]).await.unwrap();
     drives.set_offline(&[]);
     assert_eq!(drives.open().await.0.last(), Some(log_id(2, 1, 1)));
-    assert!(!needs_join(&drives.crash_and_reopen().await.1));
+    assert!(
+        !Installation::read(&drives.crash_and_reopen().await.1)
+            .unwrap()
+            .is_rejoining
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -251,7 +243,7 @@ async fn purge_waits_for_durable_snapshot() {
         let install = async {
             tokio::time::sleep(std::time::Duration::from_secs(1)).await;
             assert_eq!(drives.open().await.0.log.read().purged, None);
-            let image = Box::new(SnapshotData::Receiving(Cursor::new(image)));
+            let image = EncodedSnapshot::new(meta.clone(), &image).unwrap();
             machine.install_snapshot(&meta, image).await
         };
         let (purge_result, installed) = tokio::join!(log.purge(log_id(1, 1, 9)), install);
@@ -270,26 +262,26 @@ async fn minority_write_does_not_supersede_writes_after_restart() {
         .open()
         .await
         .0
-        .save_vote(&Vote::new(1, 1))
+        .save_vote(&Vote::new(1, MemberId(1)))
         .await
         .unwrap();
     let (mut log, _) = drives.open().await;
     drives.set_offline(&[1, 2]);
     for _ in 0..5 {
-        log.save_vote(&Vote::new(2, 1)).await.unwrap_err();
+        log.save_vote(&Vote::new(2, MemberId(1))).await.unwrap_err();
     }
     drives.set_offline(&[0]);
     drives
         .open()
         .await
         .0
-        .save_vote(&Vote::new(3, 1))
+        .save_vote(&Vote::new(3, MemberId(1)))
         .await
         .unwrap();
     drives.set_offline(&[]);
     assert_eq!(
-        drives.open().await.0.read_vote().await,
-        Ok(Some(Vote::new(3, 1)))
+        drives.open().await.0.vote(),
+        Some(Vote::new(3, MemberId(1)))
     );
 }
 
@@ -297,7 +289,7 @@ async fn minority_write_does_not_supersede_writes_after_restart() {
 async fn a_large_batch_is_appended_whole_and_sent_in_parts() {
     let entry = |index| Entry {
         log_id: log_id(1, 1, index),
-        payload: openraft::EntryPayload::Normal(Command::SetBucketPolicy {
+        payload: EntryPayload::Normal(Command::SetBucketPolicy {
             name: "bucket".to_owned(),
             policy: Some("x".repeat(100 << 10)),
         }),

@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "cluster/installations.rs"]
+mod installations;
 #[path = "cluster/net.rs"]
 mod net;
 #[path = "cluster/recovery.rs"]

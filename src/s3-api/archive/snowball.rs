@@ -137,7 +137,9 @@ fn entries(
     archive: &Arc<BufferedArchive>,
 ) -> impl Stream<Item = Result<TarEntry, S3Error>> + use<> {
     let (archive, (sender, receiver)) = (Arc::clone(archive), mpsc::channel(1));
+    let span = tracing::Span::current();
     let reader = spawn_blocking(move || {
+        let _span = span.enter();
         let accept = |entry| sender.blocking_send(entry).is_ok();
         read_entries(&archive.bytes, &archive.options, accept)
     });

@@ -16,7 +16,6 @@ use store::{Body, ObjectMetadata};
 use tokio::sync::SemaphorePermit;
 use types::{BucketName, Etag};
 
-use crate::clock::now;
 use crate::handler::S3Handler;
 use crate::object;
 use crate::request::body::{BodyState, PayloadAuth, RequestBody};
@@ -52,7 +51,7 @@ pub(crate) async fn post(
     // The fields carry the signature, so the request has no request slot yet. The loop repeats at
     // most once, after a wait for one.
     let (authenticated, lengths, now) = loop {
-        let now = now();
+        let now = handler.cluster_state.now();
         let authenticated = handler
             .iam
             .authenticate_form(&form.fields, handler.endpoint(), now)

@@ -8,7 +8,6 @@ use s3_types::{CopyObject, Directive, ErrorCode, ForeignRequest, Op, S3Error, Ta
 use store::StoredVersion;
 use types::{BucketId, BucketName, ObjectKey, ObjectLock, Timestamp, VersionId};
 
-use crate::clock::now;
 use crate::error::map_store_error;
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{KEY_ID_HEADER, SSE_HEADER, envelope_kind};
@@ -283,7 +282,7 @@ async fn with_upload_keys(
             keys.set(&key_id, key_arn(&key.master));
         }
     }
-    set_request_lock(&mut keys, upload.metadata.lock, now());
+    set_request_lock(&mut keys, upload.metadata.lock, handler.cluster_state.now());
     (!keys.is_empty()).then(|| ctx.with_keys(&keys))
 }
 

@@ -10,7 +10,6 @@ use types::{BucketId, Etag, Timestamp, VersionId};
 
 use super::plaintext::PlaintextBuffer;
 use super::{ObjectRef, SseMode, random, split_salts};
-use crate::clock::now;
 use crate::error::map_store_error;
 use crate::handler::S3Handler;
 
@@ -196,7 +195,7 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
     }
 
     fn finish(&mut self, md5: [u8; 16]) -> Result<ObjectMetadata, S3Error> {
-        self.finished_at = Some(now());
+        self.finished_at = Some(self.handler.cluster_state.now());
         let Some(state) = &mut self.state else {
             return self.body.finish(md5);
         };

@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use admin_api::{AdminFuture, DamageControl, DamagedVersion};
 use server_cluster::ServingStatus;
-use server_host::clock_ms;
 use store::{DamageKind, HealDepth, Resolution};
-use types::{BucketId, ObjectKey, RecordHeader, Timestamp};
+use types::{BucketId, ObjectKey, RecordHeader};
 
 use super::ClusterAdmin;
 
@@ -68,7 +67,7 @@ impl DamageControl for ClusterAdmin {
         let resolution = Resolution {
             damaged,
             revert_to,
-            now: Timestamp::from_millis(clock_ms()),
+            now: self.node.cluster_state.now(),
         };
         Box::pin(async move {
             store

@@ -51,6 +51,8 @@ impl Diagnostics for ClusterAdmin {
         let blocker = node.health().write_blocker();
         let prefix = Availability::WRITE_WARNING_PREFIX;
         let mut warnings = Vec::from_iter(blocker.map(|reason| format!("{prefix}{reason}")));
+        warnings.extend(node.node_warnings());
+        warnings.extend(fault_tolerance::redundancy_warnings(node));
         warnings.extend(fault_tolerance::layout_warning(node).map(str::to_owned));
         let drives = all_drives(&node.topology, node.admin_client.as_ref());
         warnings.extend(drives.iter().filter_map(|drive| self.space_warning(drive)));

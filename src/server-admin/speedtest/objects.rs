@@ -8,12 +8,11 @@ use std::time::Duration;
 use admin_api::ObjectTestParams;
 use admin_types::speed_test::{NodeObjectRates, ObjectRates, ObjectSpeed};
 use bytes::Bytes;
-use cluster_state::Command;
+use cluster_state::Principal;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::Convert;
 use proto::admin::{ObjectTestRequest, ObjectTestResponse};
-use server_host::clock_ms;
 use server_node::local_node::LocalNode;
 use server_node::streaming::json_line;
 use store::{
@@ -22,7 +21,7 @@ use store::{
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use types::{BucketId, ByteRange, NodeId, ObjectKey, StorageClass, Timestamp};
+use types::{BucketId, ByteRange, NodeId, ObjectKey, StorageClass};
 
 use super::{SpeedTestRunner, error_line, per_second};
 
@@ -62,7 +61,7 @@ pub(crate) async fn run(
         while started.elapsed() < Duration::from_nanos(phase.duration_ns) {
             let number = next.fetch_add(1, Ordering::Relaxed);
             match phase.written {
-                None => write(store, bucket, &key(node_id, number)?, body.clone()).await?,
+                None => write(node, bucket, &key(node_id, number)?, body.clone()).await?,
                 Some(0) => return Err("no objects were written on this node".to_owned()),
                 Some(written) => read(store, bucket, &key(node_id, number % written)?).await?,
             }
@@ -102,7 +101,7 @@ impl Body for RepeatingBody {
 }
 
 async fn write(
-    store: &Store,
+    node: &LocalNode,
     bucket: BucketId,
     key: &ObjectKey,
     mut body: RepeatingBody,
@@ -112,10 +111,10 @@ async fn write(
         preconditions: Preconditions::Unconditional,
         size: body.remaining,
         class: StorageClass::Standard,
-        now: Timestamp::from_millis(clock_ms()),
+        now: node.cluster_state.now(),
         context: None,
     };
-    match store.put(bucket, key, &put, &mut body).await {
+    match node.store.put(bucket, key, &put, &mut body).await {
         Ok(_) => Ok(()),
         Err(WriteError::Store(error)) => Err(error.to_string()),
         Err(WriteError::Body(never)) => match never {},
@@ -157,18 +156,8 @@ async fn measure_once(
 ) -> Result<ObjectSpeed, String> {
     let cluster_state = &test.node.cluster_state;
     let name = format!("speedtest-{:016x}", getrandom::u64().unwrap_or_default());
-    let create = Command::CreateBucket {
-        name: name.clone(),
-        created_ms: clock_ms(),
-    };
-    let created = cluster_state.propose(create).await;
-    created.map_err(|error| error.to_string())?;
-    let bucket = cluster_state
-        .view()
-        .buckets
-        .get(&name)
-        .map(cluster_state::Bucket::id);
-    let bucket = bucket.ok_or("the test bucket was deleted")?;
+    let created = cluster_state.create_bucket(Principal::Administrator, name.clone(), false);
+    let bucket = created.await.map_err(|error| error.to_string())?;
     let task = |written| ObjectTestRequest {
         bucket: bucket.as_u64(),
         size: params.size,
@@ -228,15 +217,19 @@ fn rates(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> ObjectRate
 /// Deletes a bucket and all that is in it.
 async fn delete_bucket(test: &SpeedTestRunner, name: &str, bucket: BucketId) -> Result<(), String> {
     let (cluster_state, store) = (&test.node.cluster_state, &test.node.store);
-    delete_objects(store, bucket)
+    let now = cluster_state.now();
+    delete_objects(store, bucket, now)
         .await
         .map_err(|error| error.to_string())?;
-    let now = Timestamp::from_millis(clock_ms());
     let deleted = maintenance::delete_bucket(cluster_state, store, name, bucket, now).await;
     deleted.map_err(|error| error.to_string())
 }
 
-async fn delete_objects(store: &Store, bucket: BucketId) -> Result<(), store::Error> {
+async fn delete_objects(
+    store: &Store,
+    bucket: BucketId,
+    now: types::Timestamp,
+) -> Result<(), store::Error> {
     store.drain(bucket).await?;
     let list = ListRequest {
         bucket,
@@ -249,7 +242,7 @@ async fn delete_objects(store: &Store, bucket: BucketId) -> Result<(), store::Er
         versioning: Versioning::Off,
         version: None,
         preconditions: Preconditions::Unconditional,
-        now: Timestamp::from_millis(clock_ms()),
+        now,
         bypass_governance: false,
         context: None,
     };

@@ -1,16 +1,22 @@
 //! Distinguishes missing mounts from a first start (decision 0035).
 //!
-//! The evidence has to be off the drives: a record in the state directory, and `/etc/fstab`.
+//! The evidence has to be off the drives: `/etc/fstab`, and a record in the state directory or, by
+//! default, in the home directory (decision 0075).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use cluster_state::{ClusterState, State};
+use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
+use server_config::Config;
+use tokio::task::spawn_blocking;
 use types::DeploymentId;
 
-use crate::discovery::DiscoveryError;
+use crate::discovery::{DiscoveryError, Topology};
 
 const FILE_NAME: &str = "deployment.json";
 const FSTAB: &str = "/etc/fstab";
@@ -22,34 +28,143 @@ struct Contents {
     /// The mount points that have held this node's drives.
     #[serde(default)]
     mounts: BTreeSet<PathBuf>,
+    /// The directories of this node's drives at its last start.
+    #[serde(default)]
+    drives: BTreeSet<PathBuf>,
+    /// The pools that may hold data, by number. `server --check` cannot read the cluster state.
+    #[serde(default)]
+    pools: BTreeMap<u16, RecordedPool>,
+}
+
+/// A pool as it was configured while this node last ran.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RecordedPool {
+    /// Its drive arguments.
+    pub(super) pattern: String,
+    pub(super) sets: usize,
+}
+
+/// Returns the directory for the records of the node with these drives.
+///
+/// Several nodes and hosts can share a home directory. A node's record is the one that lists any of
+/// its drives, so that it is still found after pools are added or removed.
+fn find_directory(config: &Config, drives: &BTreeSet<PathBuf>) -> Option<PathBuf> {
+    if config.state_dir.is_some() {
+        return config.state_dir.clone();
+    }
+    let host = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    let parent = config.home_dir.as_ref()?.join(".sarsen/nodes").join(host);
+    if drives
+        .iter()
+        .any(|drive| resolve(&parent).starts_with(resolve(drive)))
+    {
+        return None;
+    }
+    let lists_a_drive = |directory: &PathBuf| {
+        read(&directory.join(FILE_NAME)).is_ok_and(|record| !record.drives.is_disjoint(drives))
+    };
+    let entries = fs::read_dir(&parent).into_iter().flatten().flatten();
+    let existing = entries
+        .map(|entry| entry.path())
+        .filter(lists_a_drive)
+        .min();
+    let hash = blake3::hash(drives.first()?.as_os_str().as_encoded_bytes());
+    Some(existing.unwrap_or_else(|| parent.join(format!("{:.16}", hash.to_hex()))))
+}
+
+/// Keeps the record's list of pools up to date. Never returns while the cluster state is open.
+pub fn record_pools(
+    topology: Arc<Topology>,
+    cluster_state: Arc<ClusterState>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (mut changes, mut recorded) = (cluster_state.watch_applied(), BTreeMap::new());
+        changes.mark_changed();
+        while let Some(directory) = &topology.record_dir
+            && changes.changed().await.is_ok()
+        {
+            let (path, pools) = (
+                directory.join(FILE_NAME),
+                pools_in_use(&topology, &cluster_state.view()),
+            );
+            if pools != recorded {
+                recorded.clone_from(&pools);
+                let update = move || {
+                    write_json(
+                        &path,
+                        &Contents {
+                            pools,
+                            ..read(&path)?
+                        },
+                    )
+                };
+                // Startup has logged a warning if the directory is not writable.
+                let _ = spawn_blocking(update).await;
+            }
+        }
+    })
+}
+
+fn pools_in_use(topology: &Topology, state: &State) -> BTreeMap<u16, RecordedPool> {
+    let mut pools = BTreeMap::new();
+    for set in &topology.sets {
+        let (pool, pattern) = (set.id.0, set.pattern.clone());
+        if state.has_pool(pool) && !state.pools.is_decommissioned(pool) {
+            pools
+                .entry(pool)
+                .or_insert(RecordedPool { pattern, sets: 0 })
+                .sets += 1;
+        }
+    }
+    pools
 }
 
 /// The state directory's record of the deployment that this node belongs to.
 #[derive(Default)]
 pub(super) struct DeploymentRecord {
-    /// `None` without a state directory.
-    path: Option<PathBuf>,
+    /// `None` without a state or home directory.
+    pub(super) path: Option<PathBuf>,
     contents: Contents,
+    /// The configured drive directories.
+    drives: BTreeSet<PathBuf>,
     /// Why an existing file is unusable.
     damage: Option<String>,
 }
 
 impl DeploymentRecord {
-    /// Reads the record. It is empty if there is no state directory or no file.
-    pub(super) fn load(state_dir: Option<&Path>) -> Self {
-        let Some(path) = state_dir.map(|directory| directory.join(FILE_NAME)) else {
+    /// Reads the record of the node with these drives. It is empty if there is no file.
+    pub(super) fn load<'a>(config: &Config, drives: impl Iterator<Item = &'a PathBuf>) -> Self {
+        let drives = drives
+            .filter_map(|drive| std::path::absolute(drive).ok())
+            .collect();
+        let Some(path) = find_directory(config, &drives).map(|directory| directory.join(FILE_NAME))
+        else {
             return Self::default();
         };
         let (contents, damage) = match read(&path) {
             Ok(contents) => (contents, None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Default::default(),
+            // The home directory may belong to another user. `save` logs a warning.
+            Err(_) if config.state_dir.is_none() && !path.exists() => Default::default(),
             Err(error) => (Contents::default(), Some(error.to_string())),
         };
         Self {
             path: Some(path),
+            drives,
             contents,
             damage,
         }
+    }
+
+    pub(super) fn directory(&self) -> Option<PathBuf> {
+        Some(self.path.as_ref()?.parent()?.to_owned())
+    }
+
+    pub(super) fn pools(&self) -> &BTreeMap<u16, RecordedPool> {
+        &self.contents.pools
     }
 
     pub(super) fn deployment(&self) -> Option<DeploymentId> {
@@ -109,14 +224,20 @@ impl DeploymentRecord {
         deployment: DeploymentId,
         drives: impl Iterator<Item = &'a Path>,
     ) {
-        let Some(path) = &self.path else { return };
+        let Some(path) = &self.path else {
+            return tracing::warn!(
+                "there is no directory off the drives to record the deployment in, so missing \
+                 mounts may go undetected; set SARSEN_STATE_DIR"
+            );
+        };
         let mounted = read_mount_points(MOUNT_TABLE);
         let mut contents = self.contents.clone();
         contents.deployment = deployment.to_string();
+        contents.drives.clone_from(&self.drives);
         let mounts = drives.filter_map(|drive| mount_point_of(&resolve(drive), &mounted));
         contents.mounts.extend(mounts.cloned());
         if contents != self.contents
-            && let Err(error) = write(path, &contents)
+            && let Err(error) = write_json(path, &contents)
         {
             tracing::warn!(
                 path = %path.display(),
@@ -134,7 +255,7 @@ fn read(path: &Path) -> io::Result<Contents> {
 }
 
 /// Replaces the file atomically and durably.
-fn write(path: &Path, contents: &Contents) -> io::Result<()> {
+pub(super) fn write_json(path: &Path, contents: &impl Serialize) -> io::Result<()> {
     let directory = path.parent().unwrap_or(path);
     fs::create_dir_all(directory)?;
     let temporary = path.with_extension(format!("{}.new", std::process::id()));

@@ -62,7 +62,10 @@ impl DriveDiscovery {
         })
     }
 
-    fn check_new_pools(&self, is_new: impl Fn(&Pool) -> bool) -> Result<(), DiscoveryError> {
+    pub(super) fn check_new_pools(
+        &self,
+        is_new: impl Fn(&Pool) -> bool,
+    ) -> Result<(), DiscoveryError> {
         let found: Vec<_> = self.dirs.iter().map(|dir| &dir.found).collect();
         match check_strength(&self.pools, &found, is_new) {
             Err(DiscoveryError::WeakerPool { new, existing }) if self.allow_weaker_pool => {

@@ -50,7 +50,7 @@ pub(super) async fn respond<S: Service>(
 ) -> Result<Response<GuardedBody>, Infallible> {
     let mut response = if has_single_host(&request) {
         let future = AssertUnwindSafe(async { service.call(request, caller).await });
-        match future.catch_unwind().await {
+        match server_host::panics::contain(future.catch_unwind()).await {
             Ok(response) => response.map(|body| body.map_err(Into::into).boxed_unsync()),
             Err(_) => {
                 guard.metrics.panics.inc();

@@ -9,11 +9,10 @@ use drive::UsageCounters;
 use futures_util::future::{BoxFuture, join, join_all};
 use proto::admin::{DriveUsageRequest, DriveUsageResponse};
 use server_drives::discovery::Topology;
-use server_host::clock_ms;
 use store::Store;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use types::NodeId;
+use types::{NodeId, Timestamp};
 
 use super::UsageSnapshot;
 use super::drives::{SetId, SetUsage, report_drive_usage};
@@ -23,7 +22,7 @@ use crate::node_admin_client::NodeAdminClient;
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// Added to the pause for each bucket, because a round reads the counters of all of them.
 const PAUSE_PER_BUCKET: Duration = Duration::from_micros(200);
-/// Limit on buckets times erasure sets in one response. Each takes less than 300 bytes.
+/// Limit on buckets times erasure sets in one response. Each takes less than 400 bytes.
 const COUNTERS_PER_RESPONSE: usize = 4096;
 /// Metadata key under which the drives store a snapshot. It is used after a restart, until the
 /// counters of all sets are available.
@@ -65,8 +64,9 @@ impl Collector {
         mut nodes: Vec<NodeId>,
         query: impl Fn(Vec<NodeId>, DriveUsageRequest) -> F,
         sender: &watch::Sender<UsageSnapshot>,
+        now: Timestamp,
     ) -> Option<()> {
-        let (started, started_ms) = (Instant::now(), clock_ms());
+        let started = Instant::now();
         let versions = query(nodes, DriveUsageRequest::default()).await;
         nodes = versions.keys().copied().collect();
         let versions = versions.into_iter();
@@ -77,10 +77,11 @@ impl Collector {
         };
         if self.inputs.as_ref() == Some(&inputs) {
             self.until = Some(started);
-            sender.send_modify(|snapshot| snapshot.until_ms = started_ms);
+            sender.send_modify(|snapshot| snapshot.until = Some(started));
             return Some(());
         }
         let (mut totals, mut lag) = (BTreeMap::new(), Duration::ZERO);
+        let mut lowest_parity = BTreeMap::new();
         let page_len = (COUNTERS_PER_RESPONSE / inputs.sets.len().max(1)).max(1);
         for page in inputs.buckets.chunks(page_len) {
             let request = DriveUsageRequest {
@@ -93,6 +94,15 @@ impl Collector {
             for set in &inputs.sets {
                 let usage = merge_reports(*set, &responses)?;
                 lag = lag.max(usage.lag);
+                let existing = usage
+                    .buckets
+                    .iter()
+                    .filter(|(id, _)| totals.contains_key(*id));
+                let counts = existing.flat_map(|(_, counters)| (0..).zip(counters.parities));
+                for (parity, _) in counts.filter(|(_, count)| *count > 0) {
+                    let lowest: &mut u32 = lowest_parity.entry(set.0.into()).or_insert(parity);
+                    *lowest = parity.min(*lowest);
+                }
                 add_set(&mut totals, usage);
             }
         }
@@ -100,9 +110,11 @@ impl Collector {
         // Quotas no longer track the writes in between.
         let until = started.checked_sub(lag);
         if until >= self.until {
-            let until_ms = started_ms.saturating_sub(lag.as_millis().try_into().ok()?);
-            let snapshot = sender.borrow().with_totals(&totals, until_ms);
-            sender.send_replace(snapshot);
+            let snapshot = sender.borrow().with_totals(&totals, until, now);
+            sender.send_replace(UsageSnapshot {
+                lowest_parity,
+                ..snapshot
+            });
             let is_complete = lag.is_zero() && nodes.len() == inputs.versions.len();
             *self = Self {
                 inputs: is_complete.then_some(inputs),
@@ -200,7 +212,9 @@ pub fn run_collector(
                 let client = admin_client.as_ref();
                 let query = |nodes, request| query_nodes(&topology, client, nodes, request);
                 let (scope, peers) = ((buckets, sets), live_peers(client));
-                collector.run_round(scope, peers, query, &sender).await;
+                collector
+                    .run_round(scope, peers, query, &sender, cluster_state.now())
+                    .await;
             } else {
                 collector = Collector::default();
             }
@@ -271,7 +285,7 @@ mod tests {
             };
             let scope = (vec![1, 3], vec![(0, 0), (0, 1)]);
             self.collector
-                .run_round(scope, Vec::new(), query, &self.sender)
+                .run_round(scope, Vec::new(), query, &self.sender, Timestamp::default())
                 .await;
             let snapshot = self.sender.borrow();
             let bytes = snapshot.bytes(BucketId::from_u64(1)).version_bytes;
@@ -279,8 +293,8 @@ mod tests {
             bytes
         }
 
-        fn until_ms(&self) -> u64 {
-            self.sender.borrow().until_ms
+        fn until(&self) -> Option<Instant> {
+            self.sender.borrow().until
         }
     }
 
@@ -297,21 +311,21 @@ mod tests {
         leader.round(1, &[(0, 4, 0, 10)]).await;
         assert_eq!(leader.sender.borrow().counted_ms, 0);
         assert_eq!(leader.round(1, &[(0, 4, 0, 10), (1, 1, 0, 20)]).await, 30);
-        let until_ms = leader.until_ms();
+        let until = leader.until();
         sleep(Duration::from_millis(2)).await;
         assert_eq!(leader.round(2, &[(0, 4, 0, 11)]).await, 30);
-        assert_eq!(leader.until_ms(), until_ms);
+        assert_eq!(leader.until(), until);
     }
 
     #[tokio::test]
     async fn reads_no_counters_while_nothing_changes() {
         let (mut leader, reports) = (Leader::new(), [(0, 4, 0, 10), (1, 4, 0, 20)]);
         leader.round(1, &reports).await;
-        let until_ms = leader.until_ms();
+        let until = leader.until();
         sleep(Duration::from_millis(2)).await;
         leader.round(1, &reports).await;
         assert_eq!(leader.reads.get(), 1);
-        assert!(leader.until_ms() > until_ms);
+        assert!(leader.until() > until);
         leader.round(2, &reports).await;
         assert_eq!(leader.reads.get(), 2);
     }
@@ -330,7 +344,9 @@ mod tests {
         let nodes: Vec<NodeId> = (0..4).map(NodeId::new).collect();
         let sender = watch::Sender::new(UsageSnapshot::default());
         let (mut collector, scope) = (Collector::default(), (two_pages, Vec::new()));
-        collector.run_round(scope, nodes, query, &sender).await;
+        collector
+            .run_round(scope, nodes, query, &sender, Timestamp::default())
+            .await;
         assert_eq!(*queried.borrow(), [4, 3, 2]);
         assert!(collector.inputs.is_none(), "the round has to be repeated");
     }
@@ -344,7 +360,7 @@ mod tests {
         let lagging = [(0, 4, 1, 50), (1, 4, 0, 20)];
         for _ in 0..2 {
             assert_eq!(leader.round(3, &lagging).await, 70);
-            assert!(leader.until_ms() <= clock_ms() - 1000);
+            assert!(leader.until() <= Instant::now().checked_sub(Duration::from_secs(1)));
         }
     }
 }

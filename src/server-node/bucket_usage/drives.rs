@@ -101,6 +101,7 @@ fn to_totals(counters: UsageCounters) -> BucketTotals {
         version_counts: counters.distribution.versions.into(),
         part_bytes: counters.part_bytes,
         uploads: counters.uploads,
+        parity_counts: counters.parities.into(),
     }
 }
 
@@ -116,6 +117,7 @@ pub(super) fn to_counters(totals: &BucketTotals) -> UsageCounters {
         },
         part_bytes: totals.part_bytes,
         uploads: totals.uploads,
+        parities: totals.parity_counts[..].try_into().unwrap_or_default(),
     }
 }
 

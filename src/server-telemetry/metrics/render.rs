@@ -117,6 +117,7 @@ fn node_activity(page: &mut Page, metrics: &Metrics, snapshot: &MetricsSnapshot)
     audit(page, &snapshot.audit);
     log_webhooks(page, &snapshot.log_webhooks);
     auth_failures(page, &snapshot.auth_failures, snapshot.auth_delayed);
+    super::self_check::render(page, snapshot);
 }
 
 fn node_settings(page: &mut Page, snapshot: &MetricsSnapshot) {

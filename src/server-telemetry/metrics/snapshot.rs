@@ -89,6 +89,10 @@ pub struct MetricsSnapshot {
     pub node_ca: cluster_state::CaVersion,
     /// Whether offline drives keep this node from storing the cluster state.
     pub state_degraded: bool,
+    /// The faults that this node detects in itself.
+    pub self_check: crate::self_check::SelfCheck,
+    /// Log lines that were dropped because the output was blocked.
+    pub dropped_log_lines: u64,
     /// Number of gossip messages that this node rejected.
     pub gossip_rejected: u64,
     /// Its snapshots of the cluster state.

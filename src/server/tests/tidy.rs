@@ -71,9 +71,10 @@ const UNSAFE_FILES: [&str; 5] = [
     "src/server-update/process/sys.rs",
     "src/maintenance/tests/sim/entropy.rs",
 ];
-/// The files that may use thread-local state: one for the allocator (decision 0022), the others for
-/// tests.
-const THREAD_LOCAL_FILES: [&str; 4] = [
+/// The files that may use thread-local state: for the panic hook, for the allocator (decision
+/// 0022), and for tests.
+const THREAD_LOCAL_FILES: [&str; 5] = [
+    "src/server-host/panics.rs",
     "src/kms/zeroizing.rs",
     "src/quorum/mutants.rs",
     "src/crypto/recorder.rs",

@@ -9,7 +9,6 @@ use cluster_state::{ClusterState, Command, Identities, IdentityChange};
 use tokio::time::{sleep, timeout};
 
 use super::{DistinguishedName, LdapProvider, LdapUser, REQUEST_TIMEOUT};
-use crate::clock::now;
 
 impl LdapProvider {
     /// Syncs all known users at the configured interval while this node is the Raft leader, and on
@@ -62,7 +61,7 @@ impl LdapProvider {
             };
             if let Some(change) = required_change(identities, name, found) {
                 tracing::info!(user = name, "LDAP user changed; updating the cluster state");
-                let now_ms = now().as_millis();
+                let now_ms = cluster_state.now().as_millis();
                 let proposed = cluster_state
                     .propose(Command::Identity { change, now_ms })
                     .await;

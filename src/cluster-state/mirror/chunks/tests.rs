@@ -125,7 +125,7 @@ impl Node {
 
     /// Reads the records that one drive holds by itself.
     async fn read_alone(&self, drive_index: usize) -> Result<Records, Error> {
-        read_only_records(&self.drives()[drive_index..=drive_index], &self.cipher).await
+        read_only_records(&self.drives()[drive_index..=drive_index], &self.cipher, 0).await
     }
 
     async fn chunk_keys(&self, drive_index: usize) -> Vec<Bytes> {
@@ -347,7 +347,7 @@ async fn only_a_cluster_node_discards_its_copy_when_a_chunk_is_lost() {
     let removal = vec![MetaWrite { key, value }];
     node.memory_drives[0].meta_write(removal).await.unwrap();
     let added = BTreeSet::new();
-    let read = |fallback| MirrorScan::read(node.drives(), &added, node.cipher.clone(), fallback);
+    let read = |fallback| MirrorScan::read(node.drives(), &added, node.cipher.clone(), fallback, 0);
     for fallback in [PeerFallback::None, PeerFallback::AcceptStale] {
         assert!(matches!(read(fallback).await, Err(Error::MissingRecord(_))));
     }

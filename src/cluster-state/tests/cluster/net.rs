@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use cluster_state::{
     ClusterSecret, ClusterState, ClusterStateConfig, Command, LocalRaftState, NodeConfig,
-    RaftTransport, RaftTransportError, RecoveryCheckError, State, TransportFuture,
-    query_raft_status,
+    PositionStore, RaftPosition, RaftTransport, RaftTransportError, RecoveryCheckError, State,
+    TransportFuture, query_raft_status,
 };
 use drive::{Drive, MemoryDrive};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use proto::raft::Request;
 use tokio::time::{sleep, timeout};
@@ -73,7 +73,7 @@ impl Net {
             .entries
             .iter()
             .map(|json| String::from_utf8_lossy(json));
-        let is_joint = entries.any(|text| text.contains("\"configs\":[[1],["));
+        let is_joint = entries.any(|text| text.contains("\"configs\":[[") && text.contains("],["));
         let mut lost = self.dropped_joint_configs.lock();
         let lost = lost.as_mut().filter(|_| is_joint);
         lost.map(|lost| *lost += 1).is_some()
@@ -130,9 +130,31 @@ impl RaftTransport for TestTransport {
     }
 }
 
+/// A state directory in memory.
+#[derive(Default)]
+pub(crate) struct MemoryPosition {
+    pub(crate) position: Mutex<RaftPosition>,
+    pub(crate) is_read_only: Mutex<bool>,
+}
+
+impl PositionStore for MemoryPosition {
+    fn load(&self) -> RaftPosition {
+        *self.position.lock()
+    }
+
+    fn store(&self, position: RaftPosition) -> BoxFuture<'static, bool> {
+        let is_writable = !*self.is_read_only.lock();
+        if is_writable {
+            *self.position.lock() = position;
+        }
+        Box::pin(async move { is_writable })
+    }
+}
+
 pub(crate) struct Cluster {
+    pub(crate) positions: BTreeMap<u64, Arc<MemoryPosition>>,
     net: Arc<Net>,
-    secret: ClusterSecret,
+    pub(crate) secret: ClusterSecret,
     drives: BTreeMap<u64, Vec<MemoryDrive>>,
     /// Whether starting nodes are configured as members of an existing deployment.
     pub(crate) was_bootstrapped: bool,
@@ -153,6 +175,7 @@ impl Cluster {
         };
         Self {
             net: Arc::default(),
+            positions: BTreeMap::new(),
             was_bootstrapped: false,
             secret: ClusterSecret::generate().unwrap(),
             drives: (1..=nodes).map(drives).collect(),
@@ -161,7 +184,25 @@ impl Cluster {
 
     /// Starts a cluster and waits until all nodes are ready.
     pub(crate) async fn bootstrap(nodes: u64) -> Self {
-        let cluster = Self::new(nodes);
+        Self::new(nodes).start_all().await
+    }
+
+    /// Gives each node a state directory and only `drives` drives.
+    pub(crate) fn with_state_directories(mut self, drives: usize) -> Self {
+        for (node, node_drives) in &mut self.drives {
+            node_drives.truncate(drives);
+            self.positions.insert(*node, Arc::default());
+        }
+        self
+    }
+
+    /// Installs other drives in a stopped node, and returns the previous ones.
+    pub(crate) fn swap_drives(&mut self, node: u64, drives: Vec<MemoryDrive>) -> Vec<MemoryDrive> {
+        self.drives.insert(node, drives).unwrap()
+    }
+
+    pub(crate) async fn start_all(self) -> Self {
+        let (nodes, cluster) = (self.drives.len() as u64, self);
         join_all((1..=nodes).map(|node| cluster.start(node))).await;
         let ready = (1..=nodes).map(|node| {
             let handle = cluster.node(node);
@@ -171,7 +212,7 @@ impl Cluster {
         cluster
     }
 
-    fn drives(&self, node: u64) -> Vec<Arc<dyn Drive>> {
+    pub(crate) fn drives(&self, node: u64) -> Vec<Arc<dyn Drive>> {
         let memory_drives = self.drives[&node].iter();
         memory_drives
             .map(|memory_drive| Arc::new(memory_drive.clone()) as _)
@@ -185,6 +226,11 @@ impl Cluster {
             ..NodeConfig::default()
         };
         let config = ClusterStateConfig {
+            wall_clock: cluster_state::system_clock(),
+            position_store: self
+                .positions
+                .get(&node)
+                .map(|store| Arc::clone(store) as _),
             added_drives: Default::default(),
             has_removed_drives: false,
             was_bootstrapped: self.was_bootstrapped,

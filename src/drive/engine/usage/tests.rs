@@ -170,6 +170,7 @@ fn count_key(counters: &mut UsageCounters, space: KeySpace, live: &[RecordHeader
             let has_id = |header: &&RecordHeader| header.version != VersionId::Null;
             let objects = || live.iter().filter(|it| it.kind == RecordKind::Object);
             counters.bytes += objects().map(|header| header.size).sum::<u64>();
+            objects().for_each(|header| counters.parities[header.geometry.parity()] += 1);
             counters.versions += objects().filter(has_id).count() as u64;
             counters.delete_markers += (live.len() - objects().count()) as u64;
             let versions = live.iter().filter(has_id).count() as u64;

@@ -126,6 +126,8 @@ pub(crate) struct Workload {
     keys: Vec<Mutex<KeyModel>>,
     rng: Mutex<Rng>,
     winding_down: AtomicBool,
+    /// The nodes that clients connect to.
+    nodes: Mutex<Vec<usize>>,
 }
 
 impl Workload {
@@ -141,6 +143,7 @@ impl Workload {
             keys: (0..world.plan.keys).map(|_| Mutex::new(absent())).collect(),
             rng: Mutex::new(Rng::new(world.plan.seed, 43)),
             winding_down: AtomicBool::new(false),
+            nodes: Mutex::new((0..world.plan.nodes).collect()),
         })
     }
 
@@ -148,9 +151,15 @@ impl Workload {
         self.rng.lock().below(bound)
     }
 
+    /// Sends later requests only through these nodes.
+    pub(crate) fn use_nodes(&self, nodes: &[usize]) {
+        *self.nodes.lock() = nodes.to_vec();
+    }
+
     /// Connects to a random running node.
     fn connect(&self) -> Result<Client, Error> {
-        let serving = self.world.serving();
+        let mut serving = self.world.serving();
+        serving.retain(|services| self.nodes.lock().contains(&services.process.node));
         let node = serving
             .get(self.random_below(serving.len()))
             .ok_or(NO_RESPONSE)?;

@@ -403,6 +403,7 @@ impl Drive for DriveClient {
             false => self.pending_watermarks.lock().clone(),
         };
         let (net, leaseholder) = (Arc::clone(&self.net), self.local.node);
+        let node = self.bay.node;
         let reply = self.call(false, move |drive| {
             pending_watermarks
                 .into_iter()
@@ -424,6 +425,7 @@ impl Drive for DriveClient {
             );
             Box::pin(async move {
                 let committed = response.await?;
+                net.wait_for_sync(node).await;
                 net.publish(WriteEvent::Stored {
                     leaseholder,
                     record,
@@ -577,7 +579,14 @@ impl Drive for DriveClient {
             .flat_map(|write| &write.value)
             .for_each(|record| self.net.check_raft_nonce(record));
         match self.is_local() {
-            true => self.call_local(|drive| drive.meta_write(writes)),
+            true => self.call_local(|drive| {
+                let (net, node) = (Arc::clone(&self.net), self.bay.node);
+                let written = drive.meta_write(writes);
+                Box::pin(async move {
+                    net.wait_for_sync(node).await;
+                    written.await
+                })
+            }),
             false => Box::pin(ready(Err(REMOTE_METADATA_ERROR))),
         }
     }

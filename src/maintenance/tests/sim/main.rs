@@ -24,6 +24,7 @@ mod node_loss;
 mod object_lock;
 mod operators;
 mod oracles;
+mod partial;
 mod queue;
 mod rng;
 mod transport;
@@ -152,6 +153,9 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
             ..node_loss_plan(seed, mutant)
         };
     }
+    if env_u64("SARSEN_SIM_PARTIAL").is_some() {
+        return SimulationPlan::partial_failure(seed);
+    }
     if env_u64("SARSEN_SIM_CATCH_UP").is_some() {
         return SimulationPlan::catch_up(seed);
     }
@@ -236,6 +240,7 @@ fn run_in_subprocess(plan: &SimulationPlan) -> Result<String, String> {
         .envs(plan.lease_churn.then_some(("SARSEN_SIM_LEASE_CHURN", "1")))
         .envs(plan.loss.map(|_| ("SARSEN_SIM_LOSS", "1")))
         .envs(plan.absence.map(|_| ("SARSEN_SIM_CATCH_UP", "1")))
+        .envs(plan.partial.map(|_| ("SARSEN_SIM_PARTIAL", "1")))
         .envs(plan.object_lock.then_some(("SARSEN_SIM_LOCK", "1")))
         .envs(plan.foreign_versions.then_some(("SARSEN_SIM_FOREIGN", "1")))
         .envs(plan.queue.then_some(("SARSEN_SIM_QUEUE", "1")))
@@ -369,6 +374,29 @@ fn keys_stay_available_after_node_loss() {
         println!("{shape:?}: {failed} of {total} seeds failed");
     }
     assert!(failures.is_empty(), "{} seeds failed", failures.len());
+}
+
+/// Runs every cell of the matrix once. `SARSEN_SIM_PARTIAL=1` selects it for longer searches.
+#[test]
+fn healthy_nodes_serve_during_partial_failures() {
+    let (_, failures) = search(
+        0..partial::CASES,
+        Duration::MAX,
+        SimulationPlan::partial_failure,
+        usize::MAX,
+    );
+    let describe = |Failure { plan, error }: &Failure| {
+        format!(
+            "SARSEN_SIM_PARTIAL=1 SARSEN_SIM_SEED={} ({:?}): {error}",
+            plan.seed,
+            plan.partial.unwrap()
+        )
+    };
+    assert!(
+        failures.is_empty(),
+        "{}",
+        String::from_iter(failures.iter().map(describe))
+    );
 }
 
 #[test]

@@ -16,7 +16,7 @@ use drive::RecordKey;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
-use types::{RecordHeader, SequenceNumber, VersionId};
+use types::{RecordHeader, SequenceNumber, Timestamp, VersionId};
 
 use crate::handles::Handles;
 use crate::node_loss::WriteEvent;
@@ -59,6 +59,24 @@ const CONTROL_DELAY_MAX_MS: usize = 5;
 /// The highest sequence number seen for each version in each pool.
 type LatestSeqs = HashMap<(u16, RecordKey, VersionId), SequenceNumber>;
 
+/// The ways in which a running node is slow or wrong.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Impairment {
+    /// Added to each commit and Raft write on its drives.
+    pub(crate) sync_delay: Duration,
+    /// Added to each message from or to it.
+    pub(crate) link_delay: Duration,
+    pub(crate) clock_offset_ms: i64,
+}
+
+impl Impairment {
+    pub(crate) const NONE: Self = Self {
+        sync_delay: Duration::ZERO,
+        link_delay: Duration::ZERO,
+        clock_offset_ms: 0,
+    };
+}
+
 struct Links {
     rng: Rng,
     /// The start ID of each node's running process, or 0 if there is none.
@@ -66,6 +84,9 @@ struct Links {
     starts: u64,
     /// The directed links that are cut.
     cut: BTreeSet<(usize, usize)>,
+    /// The first node of each pair cannot call the second, but can respond to it.
+    refused: BTreeSet<(usize, usize)>,
+    impairments: Vec<Impairment>,
     /// Processes whose messages in flight never arrive.
     muted: BTreeSet<Process>,
     /// Nodes whose process is paused.
@@ -106,6 +127,8 @@ impl Net {
             running: vec![0; nodes],
             starts: 0,
             cut: BTreeSet::new(),
+            refused: BTreeSet::new(),
+            impairments: vec![Impairment::NONE; nodes],
             muted: BTreeSet::new(),
             paused: BTreeSet::new(),
             raft_blocked_until: vec![Instant::now(); nodes],
@@ -118,7 +141,7 @@ impl Net {
             started: Instant::now(),
             delay_max_ms: plan.delay_max_ms,
             slow_data: plan.lease_churn,
-            resets_connections: plan.loss.is_some(),
+            resets_connections: plan.loss.is_some() || plan.partial.is_some(),
             violation: Mutex::default(),
             latest_seqs: Mutex::default(),
             raft_records: Mutex::default(),
@@ -274,6 +297,44 @@ impl Net {
         self.changes.notify_waiters();
     }
 
+    /// Refuses the connections of one node to another.
+    pub(crate) fn refuse(&self, from: usize, to: usize) {
+        self.links.lock().refused.insert((from, to));
+    }
+
+    pub(crate) fn impair(&self, node: usize, impairment: Impairment) {
+        self.links.lock().impairments[node] = impairment;
+    }
+
+    /// Undoes [`Self::refuse`] and [`Self::impair`].
+    pub(crate) fn clear_impairments(&self) {
+        let mut links = self.links.lock();
+        links.refused.clear();
+        links.impairments.fill(Impairment::NONE);
+    }
+
+    fn impairment(&self, node: usize) -> Impairment {
+        self.links.lock().impairments[node]
+    }
+
+    /// Waits for the additional time that a sync takes on a node.
+    pub(crate) async fn wait_for_sync(&self, node: usize) {
+        let delay = self.impairment(node).sync_delay;
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
+    }
+
+    pub(crate) fn true_time(&self) -> Timestamp {
+        let elapsed = u64::try_from(self.elapsed().as_millis()).unwrap();
+        Timestamp::from_millis(crate::clients::now().as_millis() + elapsed)
+    }
+
+    pub(crate) fn wall_clock(&self, node: usize) -> Timestamp {
+        let offset = self.impairment(node).clock_offset_ms;
+        Timestamp::from_millis(self.true_time().as_millis().saturating_add_signed(offset))
+    }
+
     /// Blocks a node's Raft traffic, but not its data traffic.
     pub(crate) fn block_raft(&self, node: usize, duration: Duration) {
         self.links.lock().raft_blocked_until[node] = Instant::now() + duration;
@@ -291,10 +352,12 @@ impl Net {
         self.changes.notify_waiters();
     }
 
-    /// Returns whether two nodes can currently exchange messages.
+    /// Returns whether one node can currently call another.
     pub(crate) fn is_reachable(&self, from: usize, to: usize) -> bool {
         let links = self.links.lock();
-        let open = !links.cut.contains(&(from, to)) && !links.cut.contains(&(to, from));
+        let open = !links.cut.contains(&(from, to))
+            && !links.cut.contains(&(to, from))
+            && !links.refused.contains(&(from, to));
         let runnable = |node: usize| links.running[node] > 0 && !links.paused.contains(&node);
         from == to && runnable(to) || open && runnable(from) && runnable(to)
     }
@@ -354,7 +417,8 @@ impl Net {
 
     /// Waits until a message reaches `to`. Returns `false` if it is lost.
     async fn deliver(&self, from: Process, to: Process, traffic: Traffic) -> bool {
-        let delay = self.delay(traffic);
+        let distance = |process: Process| self.impairment(process.node).link_delay;
+        let delay = self.delay(traffic) + distance(from).max(distance(to));
         if !delay.is_zero() {
             sleep(delay).await;
         }
@@ -447,7 +511,8 @@ impl Net {
         let is_blocked = |node: usize| Instant::now() < self.links.lock().raft_blocked_until[node];
         let is_broken =
             matches!(traffic, Traffic::Control) && (is_blocked(from.node) || is_blocked(node));
-        match self.process(node).filter(|_| !is_broken) {
+        let is_refused = self.links.lock().refused.contains(&(from.node, node));
+        match self.process(node).filter(|_| !is_broken && !is_refused) {
             Some(to) => self.call(from, to, traffic, handler),
             None => {
                 let net = Arc::clone(self);

@@ -81,7 +81,8 @@ impl Node {
             .get_or_init(|| Arc::clone(&cluster_state));
         let mut tasks = JoinSet::new();
         tasks.spawn(compare_views(Arc::clone(world), Arc::clone(&cluster_state)));
-        while cluster_state.barrier().await.is_err() || cluster_state.view().deployment.is_empty() {
+        cluster_state.wait_ready(Duration::MAX).await.unwrap();
+        while cluster_state.view().deployment.is_empty() {
             sleep(world.plan.gossip_interval).await;
         }
         let sets: Vec<Vec<DriveClient>> = world
@@ -121,11 +122,8 @@ impl Node {
         tasks.spawn(with_wakeup_lag(Arc::clone(world), local, sync));
         let deletions = maintenance::cancel_stale_deletions(Arc::clone(&cluster_state));
         tasks.spawn(deletions);
-        tasks.spawn(allocate_leases(
-            Arc::clone(world),
-            local,
-            Arc::clone(&cluster_state),
-        ));
+        let allocator = allocate_leases(Arc::clone(world), local, Arc::clone(&cluster_state));
+        tasks.spawn(allocator);
         if world.plan.queue {
             tasks.spawn(crate::queue::start(world, local, &store));
         }
@@ -179,9 +177,10 @@ async fn open_cluster_state(world: &Arc<World>, local: Process) -> Arc<ClusterSt
     };
     loop {
         let net = Arc::clone(&world.net);
+        let gossip = Arc::clone(world);
         let live = move || {
-            (0..net.nodes())
-                .filter(|node| net.is_reachable(local.node, *node))
+            (0..gossip.plan.nodes)
+                .filter(|node| gossips_to(&gossip, *node, local.node))
                 .map(node_id)
                 .collect()
         };
@@ -192,6 +191,7 @@ async fn open_cluster_state(world: &Arc<World>, local: Process) -> Arc<ClusterSt
                 .collect(),
             transport: Arc::new(SimRaftTransport(Arc::clone(world), local)),
             live_nodes: Arc::new(live),
+            wall_clock: Arc::new(move || net.wall_clock(local.node)),
             snapshot_every: world.plan.snapshot_every,
             ..ClusterStateConfig::single_node(
                 drives,
@@ -226,6 +226,12 @@ async fn with_wakeup_lag(world: Arc<World>, local: Process, work: impl Future<Ou
     }
 }
 
+/// Whether gossip arrives directly. A node sends none to a peer that cannot call it.
+fn gossips_to(world: &World, from: usize, to: usize) -> bool {
+    let is_muted = |sender: Arc<ClusterState>| sender.is_unreachable_from(node_id(to));
+    world.net.is_reachable(from, to) && !world.cluster_state(from).is_some_and(is_muted)
+}
+
 /// Runs the lease allocator with simulated gossip: a process is live if it is reachable directly or
 /// through one other node.
 async fn allocate_leases(world: Arc<World>, local: Process, cluster_state: Arc<ClusterState>) {
@@ -236,10 +242,11 @@ async fn allocate_leases(world: Arc<World>, local: Process, cluster_state: Arc<C
         loop {
             for (node, last_seen) in last_seen.iter_mut().enumerate() {
                 if (0..net.nodes())
-                    .any(|via| net.is_reachable(local.node, via) && net.is_reachable(via, node))
+                    .any(|via| gossips_to(&world, node, via) && gossips_to(&world, via, local.node))
                 {
                     *last_seen = world
                         .services(node)
+                        .filter(|services| !services.cluster_state.is_isolated())
                         .map(|services| (services.process, Instant::now()));
                 }
             }

@@ -111,7 +111,7 @@ pub(crate) fn alive_tasks() -> usize {
 /// Waits until no store is busy and the task count is back at `baseline`, if given.
 pub(crate) async fn check_quiescent(world: &World, baseline: Option<usize>) -> Result<(), String> {
     let deadline = world.net.elapsed() + HEAL_TIMEOUT;
-    // A former leader keeps its Raft replication tasks until it leads again.
+    // Probes and heartbeats are in flight at any time.
     let streams = (world.plan.nodes - 1).pow(2);
     loop {
         let is_busy = world

@@ -27,6 +27,7 @@ use crate::net::Net;
 use crate::node::{Node, Services, assignment_of};
 use crate::node_loss::{self, LossPlan};
 use crate::object_lock::LockWorkload;
+use crate::partial::{self, PartialPlan};
 use crate::queue::{self, QueueOracle};
 use crate::rng::Rng;
 use crate::{handles, operators, oracles};
@@ -92,6 +93,8 @@ pub(crate) struct SimulationPlan {
     pub(crate) loss: Option<LossPlan>,
     /// If set, this restart of a filled cluster replaces them.
     pub(crate) absence: Option<Absence>,
+    /// If set, this partial failure replaces them.
+    pub(crate) partial: Option<PartialPlan>,
     pub(crate) mutant: Option<Mutant>,
 }
 
@@ -187,6 +190,7 @@ impl SimulationPlan {
             faults: FaultSet::new(&mut rng),
             loss: None,
             absence: None,
+            partial: None,
             mutant: None,
         }
     }
@@ -426,14 +430,15 @@ pub(crate) async fn run(plan: SimulationPlan) -> Result<String, String> {
     }
     crypto::detect_nonce_reuse();
     let world = World::new(plan);
-    let result = match (world.plan.loss, world.plan.absence) {
-        (Some(loss), _) => {
+    let result = match (world.plan.loss, world.plan.absence, world.plan.partial) {
+        (.., Some(plan)) => timeout(SIMULATED_TIME_MAX, Box::pin(partial::run(&world, plan))).await,
+        (Some(loss), ..) => {
             timeout(SIMULATED_TIME_MAX, Box::pin(node_loss::run(&world, loss))).await
         }
-        (_, Some(absence)) => {
+        (_, Some(absence), _) => {
             timeout(SIMULATED_TIME_MAX, Box::pin(catch_up::run(&world, absence))).await
         }
-        (None, None) => {
+        (None, None, None) => {
             let phases = async {
                 run_phases(&world).await?;
                 let (drives, victim) = (world.plan.geometry.drives(), world.plan.victim.1);

@@ -76,6 +76,8 @@ fn test_snapshot() -> MetricsSnapshot {
         root_mismatch: false,
         node_ca: cluster_state::CaVersion::default(),
         state_degraded: false,
+        self_check: Default::default(),
+        dropped_log_lines: 0,
         gossip_rejected: 4,
         snapshots: SNAPSHOTS,
         audit: Vec::new(),
