@@ -38,6 +38,7 @@ CORE_CASES = (
     "cluster/test_linearizability.py::test_linearizable_under_node_kills",
     "cluster/test_linearizability.py::test_linearizable_under_partitions",
     "cluster/test_node_loss.py::test_keys_stay_available_when_a_node_is_killed_during_writes",
+    "cluster/test_partial_failures.py::test_leader_with_a_closed_port_gives_up_its_leases",
     "cluster/test_power_loss.py::test_no_acknowledged_write_is_lost_when_the_power_fails",
     "cluster/test_state_recovery.py::test_backup_of_serving_nodes_is_restored",
     "admin/test_prometheus.py::test_rules_are_valid_and_the_manual_explains_each",

@@ -179,13 +179,14 @@ def decrypt_objects(server, parent_key):
 
 def assert_start_fails(server, message, untouched=None):
     """Asserts that startup fails with `message` and writes nothing to `untouched` (default: all
-    drives). Returns the last log line.
+    drives), and that `server --check` predicts it. Returns the last log line.
     """
 
     def files():
         return {path: path.stat().st_mtime_ns for drive in untouched or server.drives for path in drive.rglob("*")}
 
     before = files()
+    assert not server.passes_check(), f"server --check missed the error: {message}"
     try:
         server.start()
     except AssertionError as error:

@@ -1,5 +1,6 @@
 """A single-node server process on temporary drives."""
 
+import copy
 import http.client
 import os
 import pathlib
@@ -111,7 +112,8 @@ class Server:
     def endpoint(self):
         return f"http://{self.address}"
 
-    def start(self):
+    def spawn(self):
+        """Starts the process without waiting for readiness."""
         inherited = {
             name: value for name, value in os.environ.items() if not name.startswith(("SARSEN_", "MINIO_", "AWS_"))
         }
@@ -128,6 +130,9 @@ class Server:
         command = [*self.limits, BINARY, "server", "--address", self.address, *self.flags, *self.drive_args]
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
+
+    def start(self):
+        self.spawn()
         deadline = time.monotonic() + START_SECONDS
         while not self.is_ready():
             if self.process.poll() is not None:
@@ -142,6 +147,17 @@ class Server:
             return self.raw_request("GET", "/minio/health/ready")[0] == 200
         except OSError:
             return False
+
+    def remove_records(self):
+        """Removes what the server has recorded off its drives, as if they had moved to a new machine."""
+        shutil.rmtree(self.home / ".sarsen/nodes")
+
+    def passes_check(self):
+        """Runs `server --check` with the arguments of the next start."""
+        checker = copy.copy(self)
+        checker.flags, checker.log = [*self.flags, "--check"], self.home / "check.log"
+        checker.spawn()
+        return checker.process.wait(START_SECONDS) == 0
 
     def kill(self):
         if self.process and self.process.poll() is None:

@@ -91,7 +91,7 @@ def shift_clocks(lab, rng, seconds):
         node.clock.set(rng.choice([1, -1]) * rng.choice([0, 0, HOUR // 6, HOUR // 6, 3 * HOUR, 9000 * HOUR]))
         if rng.random() < 0.2:
             node.kill()
-            node.start()
+            node.start_with_wrong_clock()
         time.sleep(rng.uniform(0.2, 2))
 
 

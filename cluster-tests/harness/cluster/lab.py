@@ -103,7 +103,6 @@ class Node(Endpoint):
         return [f"{self.endpoint}{drive}" for drive in self.drives]
 
     def spawn(self):
-        """Starts the process without waiting for readiness."""
         inherited = {name: os.environ[name] for name in ("PATH", "LANG", "RUST_BACKTRACE") if name in os.environ}
         environment = {
             **inherited,
@@ -121,6 +120,16 @@ class Node(Endpoint):
     def start(self):
         self.spawn()
         return self.wait()
+
+    def start_with_wrong_clock(self):
+        """Starts the node and waits until it serves requests. It may fail its readiness probe."""
+
+        def is_serving():
+            with contextlib.suppress(OSError):
+                return self.raw_request("GET", "/no-such-bucket/key")[0] in (403, 404)
+
+        self.spawn()
+        wait_until(f"{self} serves requests", is_serving, READY_SECONDS)
 
     def wait(self):
         """Waits until the readiness probe succeeds."""

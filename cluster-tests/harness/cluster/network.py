@@ -2,6 +2,9 @@
 
 import contextlib
 import subprocess
+import sys
+
+from harness import FIXTURES
 
 RULES = """
 table inet lab {
@@ -101,6 +104,34 @@ class Network:
                 for one in group:
                     for node in other:
                         self.cut(one, node)
+
+    @contextlib.contextmanager
+    def dropping(self, node, inbound="", outbound=""):
+        """Drops the packets between a node and its peers that match these nftables expressions."""
+        chains = [
+            f"chain {hook} {{ type filter hook {hook} priority 0; ip {peer} != {self.prefix}.254 {match} drop; }}"
+            for hook, peer, match in (("input", "saddr", inbound), ("output", "daddr", outbound))
+            if match
+        ]
+        self.rule(node.number, "-f -", "\n".join(["table inet faults {", *chains, "}"]))
+        yield
+        self.rule(node.number, "delete table inet faults")
+
+    @contextlib.contextmanager
+    def delaying(self, node, seconds):
+        """Delays all packets from and to a node."""
+        inner, outer, bridge = (f"{name}{node.number}" for name in ("inner", "outer", "bridge"))
+        relay = [sys.executable, FIXTURES / "delay_line.py", inner, outer, str(seconds)]
+        with subprocess.Popen(["nsenter", f"--net=/run/netns/{self.name}", *relay], stdout=subprocess.PIPE) as process:
+            try:
+                process.stdout.readline()
+                ip(f"-n {self.name} link add {bridge} up type bridge")
+                for link, master in ((outer, "bridge"), (inner, bridge), (f"node{node.number}", bridge)):
+                    ip(f"-n {self.name} link set {link} master {master} up")
+                yield
+                ip(f"-n {self.name} link set node{node.number} master bridge")
+            finally:
+                process.kill()
 
     def heal(self):
         for node in range(1, self.count + 1):

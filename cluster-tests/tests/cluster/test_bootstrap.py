@@ -104,7 +104,7 @@ def test_node_without_the_configured_cluster_secret_cannot_join(plan):
     check_join_rejected(
         plan,
         "cluster secret",
-        "a different root credential or cluster secret",
+        "rejected caller: wrong root credential or cluster secret",
         common_env=secret,
         root=lambda root: dict(root.items() - secret.items()),
     )
@@ -140,15 +140,16 @@ def test_clock_skew_is_logged_on_both_sides(plan):
         assert_serving(lab, stored, "after the clock was corrected")
         outlier.clock.set(-5 * HOUR)
         for moment in ("while it runs", "as it starts"):
-            wait_for_warning(outlier, rf'clock skew exceeds .* peer="{other.address}" ahead_s=1[78]\d\d\d\b')
-            wait_for_warning(other, rf'clock skew exceeds .* peer="{outlier.address}" ahead_s=-1[78]\d\d\d\b')
+            skew = r"its clock is 1[78]\d\d\d s behind cluster time"
+            wait_for_warning(outlier, f"this node fails its self-check .*{skew}")
+            wait_for_warning(other, f'peer fails its self-check peer="{outlier.address}" .*{skew}')
             for bucket, want in stored:
                 verify(other, bucket, want, f"a node has clock skew {moment}")
             outlier.kill()
             outlier.clear_log()
-            outlier.start()
+            outlier.start_with_wrong_clock()
         outlier.clock.set(0)
-        in_sync = f'clock is back in sync peer="{outlier.address}"'
+        in_sync = f'peer passes its self-check again peer="{outlier.address}"'
         wait_until("the peer logs the corrected clock", lambda: in_sync in other.log.read_text(), LOG_WAIT_SECONDS)
         assert_serving(lab, stored, "after the clock was corrected again")
 
@@ -164,7 +165,7 @@ def test_clock_days_ahead_does_not_expire_uploads(plan):
         other.s3.upload_part(**params, PartNumber=1, Body=b"x")
         outlier.kill()
         outlier.clock.set(48 * HOUR)
-        outlier.start()
+        outlier.start_with_wrong_clock()
         # A node sweeps stale uploads at startup. There is no event to wait for if it skips them.
         time.sleep(3)
         assert_equal(len(other.s3.list_parts(**params)["Parts"]), 1, "number of parts in the open upload")
@@ -179,6 +180,7 @@ def test_node_of_another_cluster_is_logged_on_both_sides(plan):
         outlier, other = lab.nodes[1], lab.nodes[0]
         for node in lab.others(outlier):
             node.wipe()
+            node.remove_records()
         lab.start(*lab.others(outlier))
         outlier.spawn()
         for one, two in [(outlier, other), (other, outlier)]:

@@ -52,6 +52,7 @@ def test_replaced_node_that_resumes_serves_no_stale_data():
         second.pause()
         for key in ("key", "fresh"):
             write_until_success(first.client(**SHORT_TIMEOUTS), bucket, key, time.monotonic())
+        acknowledged = {bucket, *(first.bucket() for _ in range(6))}
         first.kill()
         new.kill()
         lab.network.plug(old, instead_of=new)
@@ -65,13 +66,13 @@ def test_replaced_node_that_resumes_serves_no_stale_data():
                     True,
                     f"GET {key} through {node} returns current data or fails: {got}",
                 )
-        assert_equal(
-            log_contains(old, "another drive was admitted to this position"), True, "the old node logs the reason"
-        )
-        old.kill()
         first.start()
+        wait_until("the old node logs the reason", lambda: log_contains(old, "another drive was admitted"), 60)
+        old.kill()
         for key in ("key", "fresh"):
             wait_until(f"{key} is readable", lambda: read(second, bucket, key) == key.encode(), 60)
+        for node in (first, second):
+            assert {entry["Name"] for entry in node.s3.list_buckets()["Buckets"]} == acknowledged
 
 
 @pytest.mark.min_nodes(4)

@@ -124,6 +124,7 @@ def test_even_split_between_two_deployments_does_not_start():
     with Server(2) as server, Server(2) as other:
         server.stop()
         other.stop()
+        server.remove_records()
         server.drive_args[1] = other.drives[1]
         assert_start_fails(server, "half of the drives belong to deployment")
 
@@ -152,23 +153,24 @@ def test_cluster_node_without_a_drive_majority_serves_through_its_peers(drives, 
 
 @pytest.mark.slow
 def test_cluster_without_enough_drives_for_a_leader_serves_reads():
-    with Lab(3, 2) as lab:
+    with Lab(3, 3) as lab:
         lagging, other, _ = lab.start().nodes
         stored = fill(lagging, 10)
         lab.wait_healed()
         lagging.stop()
         missed = other.bucket()
         lab.kill()
-        for node in (lagging, other):
-            shutil.rmtree(node.drives[0])
+        lost = lagging.drives[:2] + other.drives[:2]
+        for drive in lost:
+            shutil.rmtree(drive)
         for node in lab.start().nodes:
             wait_until(
-                "the drives of the peers are online", lambda: node.metric("minio_cluster_drive_online_total") == 4, 60
+                "the drives of the peers are online", lambda: node.metric("minio_cluster_drive_online_total") == 5, 60
             )
             check_read_only(node, *stored)
             verify(node, missed, {}, "a bucket that one node missed")
-        for node in (lagging, other):
-            replace(node.drives[0])
+        for drive in lost:
+            replace(drive)
         for node in lab.nodes:
             wait_for_full_service(node)
         verify(other, *fill(lagging, 3), "new objects")

@@ -10,7 +10,7 @@ from harness.cluster.probes import wait_for_warning
 from harness.dataset import fill, verify
 from harness.encryption import assert_start_fails
 from harness.healing import wipe_drive
-from harness.mounts import log_contains, run
+from harness.mounts import log_contains, read_only, run
 
 
 @contextlib.contextmanager
@@ -54,6 +54,65 @@ def test_single_node_with_a_recorded_deployment_does_not_format(variables):
         assert_equal(
             server.start().client().list_buckets()["Buckets"], [], "buckets after the deployment record was removed"
         )
+
+
+def test_deployment_is_recorded_by_default():
+    with Server(2) as server:
+        stored = fill(server, 3)
+        server.stop()
+        with hide_drives(server.drives):
+            assert_start_fails(server, "all drives are empty, but this node belongs to deployment")
+        verify(server.start(), *stored, "with the drives back")
+
+
+def test_server_starts_without_a_usable_home_directory():
+    with Server(2, variables={"HOME": "/dev/null"}) as server:
+        assert log_contains(server, "missing mounts may go undetected")
+
+
+@pytest.mark.slow
+def test_nodes_can_share_a_state_directory():
+    with Lab(3, 1) as lab:
+        for node in lab.nodes:
+            node.variables["SARSEN_STATE_DIR"] = str(lab.front.home / "state")
+        last = lab.start().nodes[-1]
+        last.stop()
+        stored = fill(last.start(), 3)
+        for node in lab.nodes:
+            node.stop()
+        verify(lab.start().nodes[0], *stored, "after a restart")
+
+
+@pytest.mark.root
+def test_node_does_not_run_on_each_of_two_pools_in_turn():
+    @contextlib.contextmanager
+    def offline(drives):
+        with hide_drives(drives), read_only(drives[0]), read_only(drives[1]):
+            yield
+
+    with Server(pools=(2, 2)) as server:
+        server.stop()
+        with offline(server.drives[2:]):
+            bucket = server.start().bucket()
+            server.kill()
+        with offline(server.drives[:2]), pytest.raises(AssertionError, match="outdated copy of the cluster state"):
+            server.start()
+        server.start().client().head_bucket(Bucket=bucket)
+
+
+def test_check_rejects_changed_drive_arguments_beside_a_running_server():
+    with Server(pools=(4, 4)) as server:
+        first, second = server.drive_args
+        assert server.passes_check()
+        (server.drives[-1].parent / "drive5").mkdir()
+        server.add_pool(1)
+        server.add_pool(4)
+        weaker, equal = server.drive_args[2:]
+        for server.drive_args in ([first, second.replace("...4", "...5")], [first, second, weaker], [first]):
+            assert not server.passes_check(), server.drive_args
+        server.drive_args = [first, second, equal]
+        assert server.passes_check()
+        assert not any(server.drives[-1].iterdir())
 
 
 @pytest.mark.slow
