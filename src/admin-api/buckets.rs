@@ -282,7 +282,8 @@ async fn ensure_bucket(name: &str, ctx: &AdminContext) -> Result<BucketId, S3Err
     let created = ctx
         .cluster_state
         .create_bucket(principal, name.to_owned(), false);
-    created.await.map_err(|error| map_propose_error(&error))
+    let (id, _) = created.await.map_err(|error| map_propose_error(&error))?;
+    Ok(id)
 }
 
 /// Fails if the caller is explicitly denied the action that an imported setting stands for.

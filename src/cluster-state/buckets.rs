@@ -118,8 +118,10 @@ impl BucketSetting {
 /// The configuration and deletion state of a bucket.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
-    /// The epoch of the entry that created the bucket.
     id: u64,
+    /// The epoch of the entry that created the bucket, unless that serves as its ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    created_epoch: Option<u64>,
     /// The creation time in Unix milliseconds.
     pub created_ms: u64,
     /// The versioning state.
@@ -178,6 +180,11 @@ impl Bucket {
     /// Returns the bucket's ID. A bucket that is deleted and created again gets a new one.
     pub fn id(&self) -> BucketId {
         BucketId::from_u64(self.id)
+    }
+
+    /// Returns the epoch of the entry that created the bucket.
+    pub fn created_epoch(&self) -> Epoch {
+        Epoch::from_u64(self.created_epoch.unwrap_or(self.id))
     }
 
     /// Returns the notification rules, if any.
@@ -288,7 +295,8 @@ impl State {
 
     pub(crate) fn create_bucket(
         &mut self,
-        id: u64,
+        epoch: Epoch,
+        id: Option<u64>,
         name: &str,
         created_ms: u64,
     ) -> Result<(), CommandError> {
@@ -296,7 +304,8 @@ impl State {
             return Err(CommandError::BucketExists);
         }
         let bucket = Bucket {
-            id,
+            id: id.unwrap_or(epoch.as_u64()),
+            created_epoch: id.map(|_| epoch.as_u64()),
             created_ms,
             versioning: Versioning::Off,
             object_lock: None,

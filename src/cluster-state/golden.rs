@@ -175,6 +175,10 @@ fn commands_of_level_5_apply_without_losing_a_field() {
     let bucket = &state.buckets["random"];
     assert_eq!(bucket.id().as_u64(), 18_000_000_000_000_000_001);
     assert!(bucket.object_lock.is_some());
+    assert_eq!(
+        bucket.created_epoch(),
+        types::Epoch::new(state.generation, 4001)
+    );
 }
 
 #[test]

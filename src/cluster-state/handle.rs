@@ -424,7 +424,7 @@ impl ClusterState {
         })
     }
 
-    /// Creates a bucket within the limits of a principal, and returns its ID.
+    /// Creates a bucket within the limits of a principal, and returns its ID and creation epoch.
     ///
     /// # Errors
     ///
@@ -434,7 +434,7 @@ impl ClusterState {
         principal: Principal,
         name: String,
         object_lock: bool,
-    ) -> BoxFuture<'_, Result<BucketId, ProposeError>> {
+    ) -> BoxFuture<'_, Result<(BucketId, Epoch), ProposeError>> {
         Box::pin(async move {
             let created_ms = self.now().as_millis();
             if self.view().format_level < FormatLevel::RANDOM_IDS {
@@ -443,7 +443,8 @@ impl ClusterState {
                 } else {
                     Command::CreateBucket { name, created_ms }
                 };
-                return self.propose_as(principal, command).await.map(BucketId::new);
+                let epoch = self.propose_as(principal, command).await?;
+                return Ok((BucketId::new(epoch), epoch));
             }
             let random =
                 getrandom::u64().map_err(|error| ProposeError::Unavailable(error.to_string()))?;
@@ -455,8 +456,8 @@ impl ClusterState {
                 created_ms,
                 object_lock,
             };
-            self.propose_as(principal, command).await?;
-            Ok(BucketId::from_u64(id))
+            let epoch = self.propose_as(principal, command).await?;
+            Ok((BucketId::from_u64(id), epoch))
         })
     }
 

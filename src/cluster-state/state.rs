@@ -190,10 +190,10 @@ impl State {
             } => self.present_root(*node, credential, electorate)?,
             Command::RotateRoot(command) => self.rotate_root(index, command)?,
             Command::CreateBucket { name, created_ms } => {
-                self.create_bucket(revision, name, *created_ms)?
+                self.create_bucket(epoch, None, name, *created_ms)?
             }
             Command::CreateBucketWithLock { name, created_ms } => {
-                self.create_bucket(revision, name, *created_ms)?;
+                self.create_bucket(epoch, None, name, *created_ms)?;
                 self.update_bucket(name, Bucket::enable_object_lock)?
             }
             Command::CreateBucketWithId {
@@ -202,7 +202,7 @@ impl State {
                 created_ms,
                 object_lock,
             } => {
-                self.create_bucket(*id, name, *created_ms)?;
+                self.create_bucket(epoch, Some(*id), name, *created_ms)?;
                 if *object_lock {
                     self.update_bucket(name, Bucket::enable_object_lock)?;
                 }

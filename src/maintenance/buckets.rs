@@ -244,9 +244,11 @@ impl BucketStateSource for ClusterBucketState {
         self.cluster_state.view().buckets.by_id(id)?.1.object_lock
     }
 
-    /// A bucket's ID is the epoch of its creation, and each recovery starts a new generation.
+    /// Each recovery starts a new generation.
     fn predates_recovery(&self, id: BucketId) -> bool {
-        Epoch::from_u64(id.as_u64()).generation() < self.cluster_state.view().generation
+        let state = self.cluster_state.view();
+        let created = state.buckets.by_id(id).map(|(_, it)| it.created_epoch());
+        created.unwrap_or_default().generation() < state.generation
     }
 
     fn bucket_name(&self, id: BucketId) -> Option<String> {

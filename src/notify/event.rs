@@ -17,6 +17,8 @@ pub struct Occurrence<'a> {
     pub bucket: (&'a str, BucketId),
     /// The object key. Empty for an event of the bucket itself.
     pub key: &'a str,
+    /// The position of the event among those of its key, or of its bucket name.
+    pub sequence: SequenceNumber,
     /// The record that was written or read.
     pub header: Option<&'a RecordHeader>,
     /// The metadata of the version, unless it was deleted.
@@ -26,12 +28,13 @@ pub struct Occurrence<'a> {
 }
 
 impl<'a> Occurrence<'a> {
-    /// Describes the creation or deletion of a bucket.
-    pub fn of_bucket(name: EventName, bucket: (&'a str, BucketId)) -> Self {
+    /// Describes the creation or deletion of a bucket that was created in `epoch`.
+    pub fn of_bucket(name: EventName, bucket: (&'a str, BucketId), epoch: types::Epoch) -> Self {
         Self {
             name,
             bucket,
             key: "",
+            sequence: SequenceNumber::new(epoch, (name == EventName::BucketRemoved).into()),
             header: None,
             metadata: None,
             range: None,
@@ -60,18 +63,14 @@ impl<'a> Occurrence<'a> {
             (ChangeKind::ReplicationRequested(_), _) => return None,
         };
         Some(Self {
+            name,
+            bucket: (bucket, change.bucket),
             key: change.key,
+            sequence: change.header.seq,
             header: Some(change.header),
             metadata: change.metadata.filter(|_| name != EventName::Delete),
-            ..Self::of_bucket(name, (bucket, change.bucket))
+            range: None,
         })
-    }
-
-    /// Returns the position of the event among those of its key, or of its bucket name.
-    fn sequence(&self) -> SequenceNumber {
-        let epoch = types::Epoch::from_u64(self.bucket.1.as_u64());
-        let of_bucket = SequenceNumber::new(epoch, (self.name == EventName::BucketRemoved).into());
-        self.header.map_or(of_bucket, |header| header.seq)
     }
 }
 
@@ -126,7 +125,7 @@ impl Event {
             name: occurrence.name.as_str().to_owned(),
             time_ms: now.as_millis(),
             bucket: occurrence.bucket.0.to_owned(),
-            sequencer: occurrence.sequence().to_bytes().to_vec(),
+            sequencer: occurrence.sequence.to_bytes().to_vec(),
             version_id: version.map(|it| it.to_string()).unwrap_or_default(),
             is_lifecycle: context.origin == ChangeOrigin::Lifecycle,
             principal: context.principal.clone(),

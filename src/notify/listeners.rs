@@ -180,8 +180,13 @@ mod tests {
                 ..EventFilter::default()
             },
         });
-        let of =
-            |name| Occurrence::of_bucket(EventName::BucketRemoved, (name, BucketId::from_u64(1)));
+        let of = |name| {
+            Occurrence::of_bucket(
+                EventName::BucketRemoved,
+                (name, BucketId::from_u64(1)),
+                types::Epoch::default(),
+            )
+        };
         listeners.publish(&of("b"), || panic!("rendered without a listener"));
         (0..BUFFER_LEN + 3).for_each(|_| listeners.publish(&of("a"), Vec::new));
         let buffered = std::iter::from_fn(|| lines.next().now_or_never()).count();

@@ -94,11 +94,11 @@ pub(crate) async fn create(
     let name = op.bucket.as_str().to_owned();
     let location = format!("/{name}");
     let principal = req.ctx.principal(&req.state);
-    let id = handler
+    let proposal = handler
         .cluster_state
         .create_bucket(principal, name, with_lock);
-    let id = id.await.map_err(|error| map_propose_error(&error))?;
-    let created = Occurrence::of_bucket(EventName::BucketCreated, (op.bucket.as_str(), id));
+    let (id, epoch) = proposal.await.map_err(|error| map_propose_error(&error))?;
+    let created = Occurrence::of_bucket(EventName::BucketCreated, (op.bucket.as_str(), id), epoch);
     handler
         .notifier
         .publish(&[], &created, || req.event_context());
@@ -151,7 +151,11 @@ pub(crate) async fn delete(
     {
         Ok(()) => {
             let (name, rules) = (op.bucket.as_str(), bucket.notification_rules());
-            let removed = Occurrence::of_bucket(EventName::BucketRemoved, (name, bucket.id()));
+            let removed = Occurrence::of_bucket(
+                EventName::BucketRemoved,
+                (name, bucket.id()),
+                bucket.created_epoch(),
+            );
             handler
                 .notifier
                 .publish(rules, &removed, || req.event_context());

@@ -42,6 +42,7 @@ pub(crate) fn publish_read(
         name,
         bucket: (bucket.as_str(), settings.id()),
         key: key.as_str(),
+        sequence: found.header.seq,
         header: Some(&found.header),
         metadata: Some(&found.metadata),
         range,

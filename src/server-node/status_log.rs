@@ -19,6 +19,8 @@ use crate::node_admin_client::NodeAdminClient;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive healthy polls before healing counts as complete: gossip lags by a second or two.
 const HEALED_POLLS: u8 = 3;
+/// Consecutive polls before a faulty link is logged: a restart of the peer briefly looks like one.
+const LINK_FAULT_POLLS: u8 = 5;
 
 /// The status that was last logged.
 struct StatusLog {
@@ -26,7 +28,8 @@ struct StatusLog {
     blocker: Option<WriteBlocker>,
     failed_checks: BTreeSet<&'static str>,
     faulty_peers: BTreeSet<String>,
-    link_faults: Vec<(String, &'static str)>,
+    /// By peer and reason: the consecutive polls that showed a fault.
+    link_faults: BTreeMap<(String, &'static str), u8>,
     /// Healthy polls still needed to log the end of healing; 0 once it is logged.
     polls_until_healed: u8,
 }
@@ -41,7 +44,7 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
             blocker: None,
             failed_checks: BTreeSet::new(),
             faulty_peers: BTreeSet::new(),
-            link_faults: Vec::new(),
+            link_faults: BTreeMap::new(),
             polls_until_healed: HEALED_POLLS,
         };
         loop {
@@ -104,13 +107,13 @@ impl StatusLog {
                 _ => {}
             }
         }
-        let logged = std::mem::replace(&mut self.link_faults, node.link_faults());
-        for (peer, reason) in self
-            .link_faults
-            .iter()
-            .filter(|fault| !logged.contains(fault))
-        {
-            tracing::warn!(peer, reason, "link to a peer is faulty");
+        let previous = std::mem::take(&mut self.link_faults);
+        for fault in node.link_faults() {
+            let polls = previous.get(&fault).unwrap_or(&0).saturating_add(1);
+            if polls == LINK_FAULT_POLLS {
+                tracing::warn!(peer = fault.0, reason = fault.1, "link to a peer is faulty");
+            }
+            self.link_faults.insert(fault, polls);
         }
     }
 

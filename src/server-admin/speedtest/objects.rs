@@ -157,7 +157,7 @@ async fn measure_once(
     let cluster_state = &test.node.cluster_state;
     let name = format!("speedtest-{:016x}", getrandom::u64().unwrap_or_default());
     let created = cluster_state.create_bucket(Principal::Administrator, name.clone(), false);
-    let bucket = created.await.map_err(|error| error.to_string())?;
+    let (bucket, _) = created.await.map_err(|error| error.to_string())?;
     let task = |written| ObjectTestRequest {
         bucket: bucket.as_u64(),
         size: params.size,
