@@ -698,11 +698,10 @@ async fn wait_for_majority(
             "too few other nodes can connect to this one; check its firewall and address, and \
              that no other machine has replaced it"
         } else if cluster_state.needs_recovery().await {
-            "half or more of the voters have empty drives and cannot vote; mount their drives \
-             or, if these are lost, stop an intact node and run `sarsen cluster-state recover` \
-             there"
+            server_drives::degraded::RECOVERY_HINT
         } else if unreachable.is_empty() {
-            "all nodes are reachable; they may be starting, or short of CPU or disk time"
+            "all nodes are reachable; they may be starting, slow, or without enough drives; see \
+             their logs"
         } else {
             "start the unreachable nodes, or check their network and load; if they are \
              permanently lost, see \"Lost quorum\" in the manual"

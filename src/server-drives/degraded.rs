@@ -15,6 +15,10 @@ use crate::state_init::{StateInitError, check_pools, explain_open_error, is_quor
 
 /// How often a degraded node checks whether it can return to full service.
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The advice for a cluster that [needs recovery](ClusterState::needs_recovery).
+pub const RECOVERY_HINT: &str = "half or more of the voters have empty drives and cannot vote; \
+    mount their drives or, if these are lost, stop an intact node and run \
+    `sarsen cluster-state recover` there";
 
 fn is_writable(drive: &dyn Drive) -> bool {
     !matches!(drive.status(), Status::Offline(_) | Status::ReadOnly)
@@ -96,7 +100,12 @@ pub fn restart_when_recovered(
     control: Arc<ServiceControl>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        let mut has_advised_recovery = false;
         while cluster_state.is_detached() || cluster_state.is_read_only() {
+            if !has_advised_recovery && cluster_state.needs_recovery().await {
+                has_advised_recovery = true;
+                tracing::warn!("{RECOVERY_HINT}");
+            }
             sleep(RECOVERY_CHECK_INTERVAL).await;
             if cluster_state.is_detached() && can_store_state(&topology).await
                 || cluster_state.is_read_only_over().await

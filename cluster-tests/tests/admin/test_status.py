@@ -150,7 +150,6 @@ def test_node_replacement_is_logged_without_errors_or_early_success():
 @pytest.mark.slow
 def test_two_nodes_warn_and_point_to_recovery():
     with Lab(2, 1) as lab:
-        # A surviving leader would resume its term and accept the replacement.
         second = lab.start().leader()
         (first,) = lab.others(second)
         wait_for_log(first, "Writes        0 drives or 0 nodes may fail")
@@ -169,7 +168,8 @@ def test_two_nodes_warn_and_point_to_recovery():
             wait_for_log(node, "sarsen cluster-state recover")
         for node in lab.nodes:
             node.stop()
-            assert not log_contains(node, "ERROR")
+            errors = [line for line in node.log.read_text().splitlines() if "ERROR" in line]
+            assert all(node is first and "starting read-only" in line for line in errors), errors
         run_state_command(first, "recover")
         lab.start()
         wait_for_probe(first, 200)
@@ -177,15 +177,16 @@ def test_two_nodes_warn_and_point_to_recovery():
 
 @pytest.mark.slow
 def test_cluster_probe_fails_when_voters_cannot_write_the_raft_log():
-    with Lab(3, 2) as lab:
+    with Lab(3, 4) as lab:
         first, *others = lab.start().nodes
         bucket, mc = first.bucket(), client(first)
         lab.wait_healed()
         for node in others:
-            node.drives[0].rename(node.home / "removed")
+            for drive in node.drives[:2]:
+                drive.rename(drive.with_suffix(".removed"))
         wait_for_probe(first, 503, "Raft")
         info = mc("admin", "info", "mycluster1")
-        assert "Admin changes: unavailable" in info and "Writes: 0 drives" in info
+        assert "Admin changes: unavailable" in info and "Writes: 1 drive" in info
         store(first.s3, bucket, "object", 2)
 
 

@@ -266,6 +266,7 @@ def test_empty_nodes_do_not_bootstrap_beside_a_member_without_the_secret(plan):
         wait_for_warning(old, "cluster secret is not available locally")
         for node in blank:
             node.wipe()
+            node.remove_records()
             node.spawn()
         for node in blank:
             wait_for_warning(node, f'waiting to join an existing deployment.* peer="{old.address}" deployment=')
@@ -282,6 +283,7 @@ def test_empty_nodes_do_not_bootstrap_beside_a_member_with_different_arguments(p
         for node in blank:
             node.kill()
             node.wipe()
+            node.remove_records()
             node.arguments = [url.replace(blank[-1].address, f"localhost:{blank[-1].port}") for url in node.arguments]
         for node in blank:
             node.spawn()
@@ -293,13 +295,14 @@ def test_empty_nodes_do_not_bootstrap_beside_a_member_with_different_arguments(p
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
 def test_deployments_with_the_same_secret_stay_separate(plan):
-    """A majority starts without its mounts while the remaining node is down, and bootstraps a new deployment."""
+    """A majority is reinstalled while the remaining node is down, and bootstraps a new deployment."""
     with plan.lab() as lab:
         start_with_a_secret(lab)
         lab.kill()
         old, *blank = lab.nodes
         for node in blank:
             node.wipe()
+            node.remove_records()
         lab.start(*blank)
         old.spawn()
         wait_for_warning(old, "certificate of another cluster")

@@ -142,7 +142,8 @@ def test_wrong_clock_of_the_leader_neither_dates_objects_nor_disables_quotas():
     with Lab(3, 1, clocks=True) as lab:
         leader = wait_for_leader(lab.start())
         other, bucket = lab.others(leader)[0], leader.bucket()
-        client(other)("quota", "set", f"{ALIAS}/{bucket}", "--size", "100KiB")
+        mc = client(other)
+        mc("quota", "set", f"{ALIAS}/{bucket}", "--size", "100KiB")
         for days in (-100, 100):
             leader.clock.set(days * 24 * HOUR)
             for number in range(KEYS):
@@ -150,7 +151,7 @@ def test_wrong_clock_of_the_leader_neither_dates_objects_nor_disables_quotas():
             wait_until("the leader is not ready", lambda: not leader.is_ready())
         for entry in other.s3.list_objects_v2(Bucket=bucket)["Contents"]:
             assert abs(entry["LastModified"].timestamp() - time.time()) < HOUR
-        wait_until("usage is counted", lambda: other.metric("minio_cluster_usage_object_total") == 2 * KEYS, 60)
+        wait_until("usage is counted", lambda: f"{2 * KEYS} object" in mc("admin", "info", ALIAS).lower(), 60)
         leader.clock.set(0)
         leader.wait()
         statuses = [status_of(other.s3.put_object, Bucket=bucket, Key=key, Body=bytes(60 * KIB)) for key in "abc"]
@@ -186,19 +187,22 @@ def test_nodes_keep_their_votes_with_one_of_two_drives():
 
 
 @pytest.mark.slow
-def test_starting_nodes_retry_while_syncs_stall():
+def test_starting_node_retries_a_proposal_that_times_out():
     with faults.impairable_lab(3, 1) as lab:
+        lab.start().wait_healed()
+        starting = lab.others(wait_for_leader(lab))[0]
+        starting.kill()
+        starting.wipe()
+        starting.clear_log()
         with contextlib.ExitStack() as stack:
-            for node in lab.nodes:
+            for node in lab.others(starting):
                 stack.enter_context(faults.slow_syncs(lab, node))
-                node.spawn()
-            first = lab.nodes[0]
-            wait_until("a leader is elected", lambda: log_contains(first, "Raft leader changed"), 120)
-            for node in lab.others(first):
-                (node.home / "sync-delay").write_bytes(bytes(20_000))
-            wait_for_warning(first, "during startup; retrying")
-        for node in lab.nodes:
-            node.wait()
+            starting.spawn()
+            wait_until("the node proposes its drive", lambda: log_contains(starting, "admitting drive"), 120)
+            for node in lab.others(starting):
+                stack.enter_context(faults.paused_process(lab, node))
+            wait_for_warning(starting, "during startup; retrying")
+        starting.wait()
 
 
 def test_read_tolerance_counts_the_shards_that_a_full_drive_lacks():

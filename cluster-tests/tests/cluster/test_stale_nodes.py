@@ -15,7 +15,7 @@ from harness import assert_equal, sign, wait_until
 from harness.cluster.faults import rounds_for
 from harness.cluster.lab import Lab, Node, bind_mount_prefix
 from harness.cluster.load import SHORT_TIMEOUTS
-from harness.cluster.probes import write_until_success
+from harness.cluster.probes import wait_for_warning, write_until_success
 from harness.cluster.state import assert_state_command_fails, run_state_command
 from harness.dataset import fill, verify
 from harness.healing import wait_healed
@@ -67,7 +67,8 @@ def test_replaced_node_that_resumes_serves_no_stale_data():
                     f"GET {key} through {node} returns current data or fails: {got}",
                 )
         first.start()
-        wait_until("the old node logs the reason", lambda: log_contains(old, "another drive was admitted"), 60)
+        # A leader tells it about the admission, unless a peer has reported the successor's writes first.
+        wait_for_warning(old, "another drive was admitted|drive has lost acknowledged writes")
         old.kill()
         for key in ("key", "fresh"):
             wait_until(f"{key} is readable", lambda: read(second, bucket, key) == key.encode(), 60)

@@ -153,7 +153,7 @@ def test_cluster_node_without_a_drive_majority_serves_through_its_peers(drives, 
 
 @pytest.mark.slow
 def test_cluster_without_enough_drives_for_a_leader_serves_reads():
-    with Lab(3, 3) as lab:
+    with Lab(3, 4) as lab:
         lagging, other, _ = lab.start().nodes
         stored = fill(lagging, 10)
         lab.wait_healed()
@@ -165,7 +165,7 @@ def test_cluster_without_enough_drives_for_a_leader_serves_reads():
             shutil.rmtree(drive)
         for node in lab.start().nodes:
             wait_until(
-                "the drives of the peers are online", lambda: node.metric("minio_cluster_drive_online_total") == 5, 60
+                "the drives of the peers are online", lambda: node.metric("minio_cluster_drive_online_total") == 8, 60
             )
             check_read_only(node, *stored)
             verify(node, missed, {}, "a bucket that one node missed")

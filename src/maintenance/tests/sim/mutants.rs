@@ -105,7 +105,7 @@ pub(crate) const RARELY_CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::EmptyVotes, 1205),
     (Mutant::SendTwice, 1514),
     (Mutant::DrainWithoutCatchUp, 1442),
-    (Mutant::Disabled(ProtocolRule::StaleRecordsAreVoid), 3790),
+    (Mutant::Disabled(ProtocolRule::StaleRecordsAreVoid), 3784),
 ];
 
 /// Mutants, and a seed of the node loss simulation that catches each.
