@@ -499,7 +499,9 @@ impl Drive for DriveClient {
 
     fn discard(&self, discard: Discard) -> DriveFuture<()> {
         let net = Arc::clone(&self.net);
+        let in_flight = Arc::clone(&net.discards_in_flight);
         self.call(false, move |drive| {
+            drop(in_flight);
             let description = format!(
                 "{}: discard {:?} at {:?}",
                 describe_key(&discard.record_key),

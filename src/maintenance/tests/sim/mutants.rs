@@ -51,22 +51,28 @@ pub(crate) enum Mutant {
 
 /// Mutants, and a seed that catches each.
 pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
-    (Mutant::Disabled(ProtocolRule::RollbackNeedsProof), 106),
+    (
+        Mutant::Disabled(ProtocolRule::RollbackNeedsProof),
+        27_000_000_106,
+    ),
     (Mutant::Disabled(ProtocolRule::NewestFirst), 1),
-    (Mutant::Disabled(ProtocolRule::NeverAbandonCommit), 2670),
-    (Mutant::Disabled(ProtocolRule::CountOnlySuccesses), 92),
+    (Mutant::Disabled(ProtocolRule::NeverAbandonCommit), 2874),
+    (
+        Mutant::Disabled(ProtocolRule::CountOnlySuccesses),
+        6_000_000_092,
+    ),
     (Mutant::Disabled(ProtocolRule::FailureIsNotAbsence), 1),
     (Mutant::Disabled(ProtocolRule::NoPartialListing), 265),
     (Mutant::Disabled(ProtocolRule::ListByQuorum), 106),
     (Mutant::Disabled(ProtocolRule::RepairCorruption), 61),
-    (Mutant::AcceptAnyFence, 295),
+    (Mutant::AcceptAnyFence, 7_000_000_295),
     (Mutant::DropOlder, 3),
     (Mutant::DropTombstones, 3),
     (Mutant::RestartInEpoch, 10),
-    (Mutant::AckEarly, 29),
+    (Mutant::AckEarly, 7_000_000_029),
     (Mutant::NoSync, 3),
     (Mutant::VoteNotSynced, 9),
-    (Mutant::VersioningWithoutSync, 33),
+    (Mutant::VersioningWithoutSync, 2_000_000_033),
 ];
 
 /// Mutants that simulations with object lock catch, and a seed for each.
@@ -82,9 +88,18 @@ pub(crate) const CAUGHT_BY_FOREIGN_VERSIONS: &[(Mutant, u64)] = &[
 /// Mutants that simulations with the durable queue catch, and a seed for each.
 pub(crate) const CAUGHT_BY_QUEUE: &[(Mutant, u64)] = &[
     (Mutant::Disabled(ProtocolRule::QueueDropNeedsProof), 0),
-    (Mutant::Disabled(ProtocolRule::QueueLoadsBeforeDelivery), 5),
-    (Mutant::Disabled(ProtocolRule::QueueFollowsRecord), 3),
-    (Mutant::Disabled(ProtocolRule::QueueMovesWithSlot), 13),
+    (
+        Mutant::Disabled(ProtocolRule::QueueLoadsBeforeDelivery),
+        1_000_000_005,
+    ),
+    (
+        Mutant::Disabled(ProtocolRule::QueueFollowsRecord),
+        9_000_000_003,
+    ),
+    (
+        Mutant::Disabled(ProtocolRule::QueueMovesWithSlot),
+        6_000_000_013,
+    ),
 ];
 
 /// Likewise, for node loss simulations with the durable queue.

@@ -112,6 +112,8 @@ pub(crate) struct Net {
     violation: Mutex<Option<String>>,
     /// The newest records that reached any drive, and when the last new one did.
     latest_seqs: Mutex<(LatestSeqs, Duration)>,
+    /// Every discard holds a clone until it reaches its drive.
+    pub(crate) discards_in_flight: Arc<()>,
     /// Every encrypted Raft record written to a drive, by nonce.
     raft_records: Mutex<HashMap<Bytes, Bytes>>,
     /// The stages and readers of all processes.
@@ -144,6 +146,7 @@ impl Net {
             resets_connections: plan.loss.is_some() || plan.partial.is_some(),
             violation: Mutex::default(),
             latest_seqs: Mutex::default(),
+            discards_in_flight: Arc::default(),
             raft_records: Mutex::default(),
             handles: Handles::default(),
             write_subscriber: Mutex::default(),

@@ -217,7 +217,12 @@ pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
         }
         let started = world.net.elapsed();
         if !has_uploads && reports_healed(world) {
+            // A healthy cluster collects tombstones, which leave the drives one at a time.
+            let is_collecting = Arc::strong_count(&world.net.discards_in_flight) > 1;
             let result = verify_drives(world).await;
+            if result.is_err() && is_collecting {
+                continue;
+            }
             // Writes that clients abandoned may still have been in flight. A leaseholder notices a
             // missing copy only after the drive timeout, so earlier failures do not count.
             if result.is_ok() || world.net.last_change_time().max(since) + DRIVE_TIMEOUT < started {
