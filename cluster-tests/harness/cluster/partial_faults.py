@@ -52,7 +52,8 @@ def blocked_egress(lab, node):
 @contextlib.contextmanager
 def partial_partition(lab, node):
     lab.network.partition([node], lab.others(node)[1:])
-    yield "it is online, but has no working link"
+    has_majority = len(lab.nodes) <= 3
+    yield "it is online, but has no working link" if has_majority else "too few other nodes can connect to it"
     lab.network.heal()
 
 
