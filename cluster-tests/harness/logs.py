@@ -4,8 +4,11 @@ Code that starts a server registers its log with `ServerLog`. A test is responsi
 are open while it runs, including those of shared servers.
 """
 
+import contextlib
+import pathlib
 import re
 import shutil
+import time
 
 import pytest
 
@@ -43,6 +46,31 @@ class ServerLog:
         panics = PANIC.findall(self.read())[self.reported_panics :]
         self.reported_panics += len(panics)
         return [f"{self.name} {panic}" for panic in panics]
+
+
+class LogFile(pathlib.PosixPath):
+    """The output of `process`, a server that writes its log in the background."""
+
+    process = None
+
+    def flush(self):
+        """Waits until the lines that were logged so far are in the file, for at most a second."""
+        if not self.process or self.process.poll() is not None:
+            return
+        deadline = time.monotonic() + 1
+        with contextlib.suppress(OSError):
+            for thread in pathlib.Path(f"/proc/{self.process.pid}/task").iterdir():
+                while is_writing_log(thread) and time.monotonic() < deadline:
+                    time.sleep(0.002)
+
+    def read_text(self, **options):
+        self.flush()
+        return super().read_text(**options)
+
+
+def is_writing_log(thread):
+    with contextlib.suppress(OSError):
+        return re.search(r"\(log-writer\) [RD]", (thread / "stat").read_text())
 
 
 def read_file(path):

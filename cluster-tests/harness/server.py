@@ -16,7 +16,7 @@ from botocore.config import Config
 
 from harness.assertions import assert_equal
 from harness.headers import response_headers
-from harness.logs import PANIC, ServerLog, read_file
+from harness.logs import PANIC, LogFile, ServerLog, read_file
 from harness.ports import free_port
 from harness.settings import (
     BINARY,
@@ -49,7 +49,7 @@ class Server:
         for count in pools:
             self.add_pool(count)
         self.port = free_port()
-        self.log = self.home / "server.log"
+        self.log = LogFile(self.home / "server.log")
         self.cleared_log = ""
         self.full_log = ServerLog(f"server-{self.port}", lambda: self.cleared_log + read_file(self.log))
         self.process = None
@@ -129,7 +129,7 @@ class Server:
         }
         command = [*self.limits, BINARY, "server", "--address", self.address, *self.flags, *self.drive_args]
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
+            self.process = self.log.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
 
     def start(self):
         self.spawn()
@@ -150,17 +150,18 @@ class Server:
 
     def remove_records(self):
         """Removes what the server has recorded off its drives, as if they had moved to a new machine."""
-        shutil.rmtree(self.home / ".sarsen/nodes")
+        shutil.rmtree(self.home / ".sarsen/nodes", ignore_errors=True)
 
     def passes_check(self):
         """Runs `server --check` with the arguments of the next start."""
         checker = copy.copy(self)
-        checker.flags, checker.log = [*self.flags, "--check"], self.home / "check.log"
+        checker.flags, checker.log = [*self.flags, "--check"], LogFile(self.home / "check.log")
         checker.spawn()
         return checker.process.wait(START_SECONDS) == 0
 
     def kill(self):
         if self.process and self.process.poll() is None:
+            self.log.flush()
             self.process.kill()
             self.process.wait()
 

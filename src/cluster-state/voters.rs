@@ -105,7 +105,7 @@ type OfflineSince = BTreeMap<u64, Instant>;
 ///
 /// Two nodes may obtain different results. Their quorums still overlap, because both sets have one
 /// member for each node, and a placeholder never votes.
-fn founding_members(
+fn initial_members(
     initial_voters: &BTreeSet<u64>,
     nodes: &BTreeMap<u64, PeerRaftStatus>,
 ) -> Option<BTreeMap<MemberId, BasicNode>> {
@@ -192,7 +192,7 @@ impl ClusterState {
             // this one must not bootstrap meanwhile.
             self.machine.save_seen_cluster().await?;
             self.has_seen_cluster.store(true, Ordering::SeqCst);
-        } else if let Some(members) = founding_members(&initial_voters, &nodes) {
+        } else if let Some(members) = initial_members(&initial_voters, &nodes) {
             let goes_first = |(node, status): &(&u64, &PeerRaftStatus)| {
                 **node < self.node || status.last.is_some()
             };

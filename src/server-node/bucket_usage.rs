@@ -272,6 +272,7 @@ mod tests {
             versions: [u64::MAX; _],
         };
         let counters = UsageCounters {
+            parities: [0; 8],
             bytes: u64::MAX,
             part_bytes: u64::MAX,
             objects: u64::MAX,

@@ -115,7 +115,7 @@ class Node(Endpoint):
         }
         command = [*self.command_prefix, self.binary, "server", "--address", self.address, *self.flags, *self.arguments]
         with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
+            self.process = self.log.process = subprocess.Popen(command, stdout=log, stderr=log, env=environment)
 
     def start(self):
         self.spawn()

@@ -131,6 +131,10 @@ impl ServerProcess {
             .create(true)
             .append(true)
             .open(self.log_path())?;
+        if self.tracer == FAKE_SYNC_TRACER {
+            // The server would detect the lost writes and exit, but the oracle has to find them.
+            fs::remove_dir_all(self.dir.join(".sarsen"))?;
+        }
         let mut tracer_args = self.tracer.iter().map(OsStr::new);
         let mut command = match tracer_args.next() {
             Some(tracer) => {
@@ -149,6 +153,7 @@ impl ServerProcess {
         command
             .args(["server", "--address", &self.address.to_string()])
             .args(self.drive_args())
+            .env("HOME", &self.dir)
             .envs([
                 ("SARSEN_ROOT_USER", USER),
                 ("SARSEN_ROOT_PASSWORD", PASSWORD),

@@ -245,6 +245,7 @@ def test_tampered_index_run_never_exposes_the_previous_version():
                 harmless_bits.append(int(label.removeprefix("bit ")))
             assert "panicked at" not in server.log.read_text(), label
             restore_files(copy, index)
+            server.remove_records()
         # Only the small block of usage counters is not needed to serve the object.
         assert not harmless_bits or harmless_bits[-1] - harmless_bits[0] < 8 * 512, harmless_bits
         assert_equal(is_served_by_a_start(), True, "the object is served after the index was restored")
