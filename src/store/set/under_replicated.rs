@@ -35,6 +35,8 @@ pub(crate) struct ReplicationState {
     generation: u64,
     /// The start of the current series of failed heals.
     failing_since: Option<Instant>,
+    /// When a version was last added.
+    tracked_at: Instant,
 }
 
 impl ReplicationState {
@@ -64,6 +66,7 @@ impl UnderReplicated {
         let merged = entries.entry(Arc::clone(record_key)).or_insert(state);
         merged.drives = merged.drives.intersection(state.drives);
         merged.needed = merged.needed.max(state.needed);
+        merged.tracked_at = Instant::now();
         (merged.generation, merged.failing_since) = (merged.generation + 1, None);
     }
 
@@ -95,8 +98,10 @@ impl UnderReplicated {
         Some((record_key, slot))
     }
 
+    /// Removes all but the recent entries. Heal learns of those only when a drive times out.
     pub(crate) fn clear(&self) {
-        *self.0.lock() = Inner::default();
+        let entries = &mut self.0.lock().entries;
+        entries.retain(|_, state| state.tracked_at.elapsed() < HEAL_FAILURE_TIMEOUT);
     }
 
     pub(crate) fn any_urgent(&self) -> bool {
@@ -157,6 +162,7 @@ impl ErasureSet {
                 needed,
                 generation: 0,
                 failing_since: None,
+                tracked_at: Instant::now(),
             };
             self.under_replicated.insert(record_key, state);
         }
@@ -187,6 +193,7 @@ impl ErasureSet {
                 needed: header.geometry.data(),
                 generation: 0,
                 failing_since: None,
+                tracked_at: Instant::now(),
             };
             self.under_replicated.insert(record_key, state);
         }
