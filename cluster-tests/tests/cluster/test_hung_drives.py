@@ -94,10 +94,9 @@ def test_recently_read_objects_are_readable_while_disks_hang(plan):
 @pytest.mark.root
 @pytest.mark.timing
 @pytest.mark.min_nodes(4)
-def test_shutdown_waits_for_under_replicated_objects(plan):
-    """The hang is brief, so all drives count as online, but new objects lack a shard and depend on
-    the stopping node. That node must receive no more shards, or the latest objects would always
-    depend on it.
+def test_objects_written_during_a_hang_do_not_depend_on_a_stopping_node(plan):
+    """All drives still count as online, but new objects lack a shard. They get enough parity to be
+    read without both the hung disk and a node (decision 0032).
     """
     with plan.lab() as lab, pausable_disks(lab.nodes[1]) as disks, ThreadPoolExecutor(1) as pool:
         lab.start().wait_healed()
@@ -119,19 +118,16 @@ def test_shutdown_waits_for_under_replicated_objects(plan):
         assert_equal(put(), True, "the node to be stopped received a shard")
         assert_equal(
             leaving.raw_request("GET", "/minio/health/cluster?maintenance=true")[0],
-            412,
+            200,
             "maintenance probe status while another node's disk hangs",
         )
         stopping = pool.submit(leaving.stop)
         wait_until("new writes avoid the node", lambda: not put())
-        # A node that did not wait would have exited by now.
-        time.sleep(SLOW_SECONDS)
-        assert_equal(read(keys[0]), data, "content of the first object while the shutdown waits")
-        disks[0].resume()
         stopping.result()
         assert_equal(
             [key for key in keys if read(key) != data], [], "objects with wrong content after the node stopped"
         )
+        disks[0].resume()
 
 
 @pytest.mark.root
