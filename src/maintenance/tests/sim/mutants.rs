@@ -109,18 +109,30 @@ pub(crate) const CAUGHT_BY_QUEUE_WITH_NODE_LOSS: &[(Mutant, u64)] =
 /// Mutants that only one in hundreds or thousands of seeds catches, and where the search starts.
 /// Protocol changes invalidate such seeds, so `scripts/soak mutants` runs these searches.
 pub(crate) const RARELY_CAUGHT: &[(Mutant, u64)] = &[
-    (Mutant::Disabled(ProtocolRule::UncheckedIsNotHealthy), 439),
-    (Mutant::Disabled(ProtocolRule::HealTakesKeyLock), 1231),
-    (Mutant::Disabled(ProtocolRule::CollectInLaterEpoch), 3431),
+    (
+        Mutant::Disabled(ProtocolRule::UncheckedIsNotHealthy),
+        7_000_000_439,
+    ),
+    (
+        Mutant::Disabled(ProtocolRule::HealTakesKeyLock),
+        109_000_001_231,
+    ),
+    (
+        Mutant::Disabled(ProtocolRule::CollectInLaterEpoch),
+        137_000_003_431,
+    ),
     (
         Mutant::Disabled(ProtocolRule::DecideAndCommitInOneLease),
-        2077,
+        18_000_002_077,
     ),
-    (Mutant::ReadWithoutFencing, 859),
-    (Mutant::EmptyVotes, 1205),
-    (Mutant::SendTwice, 1514),
-    (Mutant::DrainWithoutCatchUp, 1442),
-    (Mutant::Disabled(ProtocolRule::StaleRecordsAreVoid), 3784),
+    (Mutant::ReadWithoutFencing, 14_000_000_859),
+    (Mutant::EmptyVotes, 43_000_001_205),
+    (Mutant::SendTwice, 147_000_001_514),
+    (Mutant::DrainWithoutCatchUp, 19_000_001_442),
+    (
+        Mutant::Disabled(ProtocolRule::StaleRecordsAreVoid),
+        9_000_003_784,
+    ),
 ];
 
 /// Mutants, and a seed of the node loss simulation that catches each.
