@@ -40,6 +40,17 @@ pub(crate) struct ReplicationState {
 }
 
 impl ReplicationState {
+    fn new(slot: Slot, drives: DriveMask, needed: usize) -> Self {
+        Self {
+            slot,
+            drives,
+            needed,
+            generation: 0,
+            failing_since: None,
+            tracked_at: Instant::now(),
+        }
+    }
+
     /// Returns whether `drives` have enough shards to read the version.
     pub(crate) fn is_readable_from(&self, drives: DriveMask) -> bool {
         self.drives.intersection(drives).len() >= self.needed
@@ -99,7 +110,7 @@ impl UnderReplicated {
     }
 
     /// Removes all but the recent entries. Heal learns of those only when a drive times out.
-    pub(crate) fn clear(&self) {
+    pub(crate) fn retain_recent(&self) {
         let entries = &mut self.0.lock().entries;
         entries.retain(|_, state| state.tracked_at.elapsed() < HEAL_FAILURE_TIMEOUT);
     }
@@ -156,14 +167,7 @@ impl ErasureSet {
         let needed = header.geometry.data();
         let margin = self.classes.read().standard.parity();
         if header.adds_shards() && drives.len() < self.len().min(needed + margin) {
-            let state = ReplicationState {
-                slot,
-                drives,
-                needed,
-                generation: 0,
-                failing_since: None,
-                tracked_at: Instant::now(),
-            };
+            let state = ReplicationState::new(slot, drives, needed);
             self.under_replicated.insert(record_key, state);
         }
     }
@@ -187,14 +191,11 @@ impl ErasureSet {
                 .entries
                 .contains_key(record_key)
         {
-            let state = ReplicationState {
+            let state = ReplicationState::new(
                 slot,
-                drives: DriveMask::all(self.len()).without(missing),
-                needed: header.geometry.data(),
-                generation: 0,
-                failing_since: None,
-                tracked_at: Instant::now(),
-            };
+                DriveMask::all(self.len()).without(missing),
+                header.geometry.data(),
+            );
             self.under_replicated.insert(record_key, state);
         }
     }

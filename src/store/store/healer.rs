@@ -352,12 +352,12 @@ impl<'a> Healer<'a> {
     }
 
     /// Stops tracking under-replicated versions, once a scan has found all keys healthy. Other
-    /// leaseholders may have healed some of them.
+    /// leaseholders may have healed some of them. Versions from the last minute stay tracked.
     pub fn clear_under_replicated(self) {
         self.store
             .sets
             .iter()
-            .for_each(|set| set.under_replicated.clear());
+            .for_each(|set| set.under_replicated.retain_recent());
     }
 
     /// Loads the unhealed keys that an earlier process saved, and returns the checkpoint for
