@@ -148,14 +148,20 @@ fn commands_of_level_2_apply_without_losing_a_field() {
     assert_preserves(&state, r#"{"format_level":2,"rollouts":{"revision":8}}"#);
 }
 
-#[test]
-fn commands_of_level_3_apply_without_losing_a_field() {
+/// Applies one command per line to the first image, and asserts that none fails or loses a field.
+fn apply_commands(first_index: u64, commands: &str) -> crate::State {
     let mut state = parse::<StateImage>(IMAGE).state;
-    for (index, line) in (2000..).zip(include_str!("golden/format-4/commands.jsonl").lines()) {
+    for (index, line) in (first_index..).zip(commands.lines()) {
         let command = parse(line);
         assert_eq!(state.apply(index, &command), Ok(()));
         assert_preserves(&command, line);
     }
+    state
+}
+
+#[test]
+fn commands_of_level_3_apply_without_losing_a_field() {
+    let state = apply_commands(2000, include_str!("golden/format-4/commands.jsonl"));
     let lock = r#"{"default_retention":{"mode":"Compliance","period":{"Years":7}}}"#;
     let expected = format!(r#"{{"versioning":"Enabled","object_lock":{lock}}}"#);
     assert_preserves(&state.buckets["locked"], &expected);
@@ -166,12 +172,7 @@ fn commands_of_level_3_apply_without_losing_a_field() {
 
 #[test]
 fn commands_of_level_5_apply_without_losing_a_field() {
-    let mut state = parse::<StateImage>(IMAGE).state;
-    for (index, line) in (4000..).zip(include_str!("golden/format-6/commands.jsonl").lines()) {
-        let command = parse(line);
-        assert_eq!(state.apply(index, &command), Ok(()));
-        assert_preserves(&command, line);
-    }
+    let state = apply_commands(4000, include_str!("golden/format-6/commands.jsonl"));
     let bucket = &state.buckets["random"];
     assert_eq!(bucket.id().as_u64(), 18_000_000_000_000_000_001);
     assert!(bucket.object_lock.is_some());

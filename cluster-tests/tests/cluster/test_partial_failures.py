@@ -18,7 +18,7 @@ from harness.cluster import partial_faults as faults
 from harness.cluster.clocks import HOUR
 from harness.cluster.lab import Lab
 from harness.cluster.load import SHORT_TIMEOUTS, Load
-from harness.cluster.probes import wait_for_warning
+from harness.cluster.probes import leader_of, wait_for_warning
 from harness.dataset import fill, verify
 from harness.mounts import log_contains, run, server_with_disks, shut_down, status_of
 
@@ -67,18 +67,10 @@ def wait_until_serving(nodes, bucket):
     return time.monotonic() - started
 
 
-def wait_for_leader(lab):
-    def find_leaders():
-        return [node for node in lab.nodes if node.metric("sarsen_raft_is_leader")]
-
-    wait_until("a node leads", find_leaders, RECOVERY_SECONDS_MAX)
-    return find_leaders()[0]
-
-
 def check_fault(shape, fault, role, seed):
     with faults.impairable_lab(*shape) as lab:
         lab.start().wait_healed()
-        leader = wait_for_leader(lab)
+        leader = leader_of(lab)
         victim = leader if role == "leader" else lab.others(leader)[0]
         healthy, bucket = lab.others(victim), leader.bucket()
         load = Load({str(node): node.client(**SHORT_TIMEOUTS) for node in lab.nodes}, leader.bucket(), seed, pause=0.2)
@@ -129,7 +121,7 @@ def test_slow_cluster_starts_fails_over_and_accepts_changes(shape, slowness):
         wait_until("all nodes are ready", lambda: all(node.is_ready() for node in lab.nodes), 180)
         print(f"started in {time.monotonic() - started:.1f} s")
         lab.wait_healed()
-        leader = wait_for_leader(lab)
+        leader = leader_of(lab)
         bucket = leader.bucket()
         leader.kill()
         print(f"recovered in {wait_until_serving(lab.others(leader), bucket):.1f} s")
@@ -140,7 +132,7 @@ def test_slow_cluster_starts_fails_over_and_accepts_changes(shape, slowness):
 
 def test_wrong_clock_of_the_leader_neither_dates_objects_nor_disables_quotas():
     with Lab(3, 1, clocks=True) as lab:
-        leader = wait_for_leader(lab.start())
+        leader = leader_of(lab.start())
         other, bucket = lab.others(leader)[0], leader.bucket()
         mc = client(other)
         mc("quota", "set", f"{ALIAS}/{bucket}", "--size", "100KiB")
@@ -177,7 +169,7 @@ def test_survivor_of_two_nodes_serves_reads_after_a_restart():
 def test_nodes_keep_their_votes_with_one_of_two_drives():
     with Lab(4, 2, disks=True) as lab:
         lab.start().wait_healed()
-        leader = wait_for_leader(lab)
+        leader = leader_of(lab)
         bucket, degraded = leader.bucket(), [leader, *lab.others(leader)[:2]]
         for node in degraded:
             shut_down(node.drives[0])
@@ -190,7 +182,7 @@ def test_nodes_keep_their_votes_with_one_of_two_drives():
 def test_starting_node_retries_a_proposal_that_times_out():
     with faults.impairable_lab(3, 1) as lab:
         lab.start().wait_healed()
-        starting = lab.others(wait_for_leader(lab))[0]
+        starting = lab.others(leader_of(lab))[0]
         starting.kill()
         starting.wipe()
         starting.clear_log()
