@@ -48,8 +48,8 @@ pub struct NodeStatus {
     /// The failures of its self-check, each with cause and remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<String>,
-    /// By pool and set: how many fewer drive failures the weakest object in its slots tolerates than
-    /// an object with all its shards. Sets without such objects are omitted.
+    /// The largest number of shards that an object in this node's slots lacks, by pool and set.
+    /// Extra parity offsets missing shards. Sets with none missing are omitted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub missing_shards: Vec<((u16, u16), usize)>,
     /// Its configured pools by number, each with a fingerprint of the pool's drives.

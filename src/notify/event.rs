@@ -28,7 +28,7 @@ pub struct Occurrence<'a> {
 }
 
 impl<'a> Occurrence<'a> {
-    /// Describes the creation or deletion of a bucket that was created in `epoch`.
+    /// Describes the creation or deletion of a bucket. `epoch` is its creation epoch.
     pub fn of_bucket(name: EventName, bucket: (&'a str, BucketId), epoch: types::Epoch) -> Self {
         Self {
             name,

@@ -98,7 +98,7 @@ impl Write for &LogWriter {
 ///
 /// # Errors
 ///
-/// Fails if the write does within that time.
+/// Returns an error if the thread cannot start, or if the write fails before the timeout.
 pub fn write_with_timeout(mut output: impl Write + Send + 'static, text: String) -> io::Result<()> {
     let (sender, result) = channel();
     thread::Builder::new().spawn(move || sender.send(output.write_all(text.as_bytes())))?;
