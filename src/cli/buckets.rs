@@ -2,27 +2,8 @@
 
 use http::Method;
 use s3_client::{AdminRequest, ApiRequest, S3Client, child_text};
-use s3_types::{Document, parse_iso8601};
+use s3_types::Document;
 use serde_json::Value;
-use types::Timestamp;
-
-use crate::error::Error;
-
-/// Returns the name and creation time of every bucket.
-pub(crate) async fn list(client: &S3Client) -> Result<Vec<(String, Timestamp)>, Error> {
-    let response = client.send(&ApiRequest::service(Method::GET, "")).await?;
-    let document = response.parse_xml("ListAllMyBucketsResult")?;
-    let buckets = document
-        .children
-        .iter()
-        .filter(|child| child.name == "Buckets");
-    let buckets = buckets.flat_map(|buckets| &buckets.children);
-    let bucket = |bucket| {
-        let created = parse_iso8601(child_text(bucket, "CreationDate")).unwrap_or_default();
-        (child_text(bucket, "Name").to_owned(), created)
-    };
-    Ok(buckets.map(bucket).collect())
-}
 
 /// Builds a CreateBucket request.
 pub(crate) fn create_request(bucket: &str, region: &str) -> ApiRequest {

@@ -42,7 +42,7 @@ impl ChunkStream {
         let Some(bytes) = self.chunks.try_next().await? else {
             return match self.verifier.take().is_none_or(ChecksumVerifier::verify) {
                 true => Ok(None),
-                false => Err(Error::ChecksumMismatch(self.name.clone())),
+                false => Err(s3_client::Error::ChecksumMismatch(self.name.clone()).into()),
             };
         };
         if let Some(verifier) = &mut self.verifier {
@@ -233,6 +233,7 @@ impl RemoteObject {
             head => head?,
         };
         object.entry = ListEntry::from_head(&object.remote.key, &head);
+        object.check_response(&head)?;
         object.head = Some(Arc::new(head));
         Ok(object)
     }
@@ -328,16 +329,30 @@ impl RemoteObject {
         let request = self
             .request(Method::GET)
             .query("partNumber", &number.to_string());
-        Ok(self.client.send(&request).await?.body)
+        let response = self.client.send(&request).await?;
+        self.check_response(&response)?;
+        Ok(response.body)
+    }
+
+    /// Rejects a response that is not an object, such as a proxy's maintenance page.
+    fn check_response(&self, response: &ApiResponse) -> Result<(), Error> {
+        let etag = response.header("etag").trim_matches('"');
+        // The object may have been replaced, and a file in a ZIP object may have no ETag.
+        let is_from_s3 = response.headers.contains_key("x-amz-request-id");
+        match is_from_s3 || !etag.is_empty() && etag == self.entry.etag {
+            true => Ok(()),
+            false => Err(Error::InvalidResponse(self.remote.to_string())),
+        }
     }
 
     /// Downloads and verifies a small object in a single request.
     async fn fetch(&self, request: &ApiRequest) -> Result<Bytes, Error> {
         let response = self.client.send(request).await?;
+        self.check_response(&response)?;
         if let Some(mut verifier) = self.verifier(&response).await? {
             verifier.update(&response.body);
             if !verifier.verify() {
-                return Err(Error::ChecksumMismatch(self.remote.to_string()));
+                return Err(s3_client::Error::ChecksumMismatch(self.remote.to_string()).into());
             }
         }
         Ok(response.body)

@@ -9,9 +9,9 @@ use std::time::Instant;
 
 use auth::url_encode;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue};
 use indicatif::{ProgressBar, ProgressStyle};
-use s3_client::ApiRequest;
+use s3_client::Stored;
 use s3_types::ChecksumAlgorithm;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
@@ -256,18 +256,12 @@ impl Copier {
             true => self.large_copies.acquire().await.ok(),
             false => None,
         };
-        let source = match from {
-            Resource::File(path, entry) => {
-                self.copy_file(&path, &entry, to).await?;
-                Location::Local(path)
-            }
-            Resource::Object(object) => {
-                let remote = object.remote.clone();
-                self.copy_object(object, to).await?;
-                Location::Remote(remote)
-            }
+        let source = match &from {
+            Resource::File(path, _) => Location::Local(path.clone()),
+            Resource::Object(object) => Location::Remote(object.remote.clone()),
             Resource::Folder => return Ok(()),
         };
+        self.transfer(&from, to).await?;
         if let Some(move_source) = move_source {
             move_source.remove().await?;
         }
@@ -287,18 +281,42 @@ impl Copier {
         }
     }
 
-    async fn copy_file(&self, path: &Path, entry: &ListEntry, to: &Location) -> Result<(), Error> {
-        let stream = ChunkStream::from_file(path, 0..entry.size)?;
-        let attrs = match self.options.preserve_attrs {
-            true => FileAttrs::from_file(path)?,
-            false => FileAttrs::default(),
-        };
-        let remote = match to {
-            Location::Local(to) => {
-                return save_to_file(stream, to, &attrs, self.options.remove_source).await;
+    /// Copies the data. Returns the server's confirmation if the target is an object.
+    async fn transfer(&self, from: &Resource, to: &Location) -> Result<Option<Stored>, Error> {
+        let mut attrs = FileAttrs::default();
+        let (stream, path) = match (from, to) {
+            (Resource::Folder, _) => return Ok(None),
+            (Resource::File(path, entry), Location::Remote(to)) => {
+                return self.upload_file(path, entry, to).await.map(Some);
             }
-            Location::Remote(remote) => remote,
+            (Resource::Object(object), Location::Remote(to)) => {
+                return self.copy_object(object.clone(), to).await.map(Some);
+            }
+            (Resource::File(path, entry), Location::Local(to)) => {
+                if self.options.preserve_attrs {
+                    attrs = FileAttrs::from_file(path)?;
+                }
+                (ChunkStream::from_file(path, 0..entry.size)?, to)
+            }
+            (Resource::Object(object), Location::Local(to)) => {
+                if self.options.preserve_attrs {
+                    attrs = FileAttrs::from_object(object.clone()).await?;
+                }
+                let progress = Some(self.progress.clone());
+                (object.clone().download(progress).await?, to)
+            }
         };
+        save_to_file(stream, path, &attrs, self.options.remove_source).await?;
+        Ok(None)
+    }
+
+    async fn upload_file(
+        &self,
+        path: &Path,
+        entry: &ListEntry,
+        remote: &RemotePath,
+    ) -> Result<Stored, Error> {
+        let stream = ChunkStream::from_file(path, 0..entry.size)?;
         let mime = mime_guess::from_path(path).first_or_octet_stream();
         let mut headers = HeaderMap::new();
         if let Ok(mime) = HeaderValue::from_str(mime.as_ref()) {
@@ -315,9 +333,8 @@ impl Copier {
             )
         );
         if self.options.preserve_attrs {
-            upload
-                .headers
-                .insert(file_attrs::HEADER, header_value(&attrs.0)?);
+            let attrs = header_value(&FileAttrs::from_file(path)?.0)?;
+            upload.headers.insert(file_attrs::HEADER, attrs);
         }
         if self.options.disable_multipart {
             return upload.run_single_put(stream).await;
@@ -352,18 +369,11 @@ impl Copier {
         Ok(upload)
     }
 
-    async fn copy_object(&self, object: RemoteObject, to: &Location) -> Result<(), Error> {
-        let remote = match to {
-            Location::Local(to) => {
-                let attrs = match self.options.preserve_attrs {
-                    true => FileAttrs::from_object(object.clone()).await?,
-                    false => FileAttrs::default(),
-                };
-                let stream = object.download(Some(self.progress.clone())).await?;
-                return save_to_file(stream, to, &attrs, self.options.remove_source).await;
-            }
-            Location::Remote(remote) => remote,
-        };
+    async fn copy_object(
+        &self,
+        object: RemoteObject,
+        remote: &RemotePath,
+    ) -> Result<Stored, Error> {
         let is_server_side = object.remote.alias == remote.alias && !self.options.is_source_in_zip;
         let no_overrides = self.options.headers.is_empty()
             && self.options.tags.is_none()
@@ -441,15 +451,10 @@ fn header_value(text: &str) -> Result<HeaderValue, Error> {
 }
 
 /// Copies an object on the server with CopyObject.
-async fn copy_in_one_request(object: &RemoteObject, upload: &Upload) -> Result<(), Error> {
-    let request = ApiRequest::new(Method::PUT, &upload.target.bucket, &upload.target.key);
-    let request = request
-        .headers(&upload.headers)
-        .headers(&copy_source_headers(object)?);
-    // A slow copy sends status 200 before it finishes, so only the body confirms success.
-    let response = upload.client.send(&request).await?;
-    response.parse_xml("CopyObjectResult")?;
-    Ok(())
+async fn copy_in_one_request(object: &RemoteObject, upload: &Upload) -> Result<Stored, Error> {
+    let mut headers = upload.headers.clone();
+    headers.extend(copy_source_headers(object)?);
+    Ok(upload.key().copy_object(None, &headers).await?)
 }
 
 /// Copies a large object on the server with UploadPartCopy.
@@ -457,7 +462,7 @@ async fn copy_in_parts(
     object: &RemoteObject,
     upload: &Upload,
     algorithm: Option<ChecksumAlgorithm>,
-) -> Result<(), Error> {
+) -> Result<Stored, Error> {
     let (headers, len) = (copy_source_headers(object)?, object.entry.size);
     let upload_id = upload.initiate(algorithm).await?;
     let part = |(number, from): (u32, u64)| {
@@ -468,9 +473,9 @@ async fn copy_in_parts(
                 "x-amz-copy-source-range",
                 header_value(&format!("bytes={from}-{}", to - 1))?,
             );
-            upload
-                .copy_part(upload_id, (number, to - from), &headers)
-                .await
+            let (key, part) = (upload.key(), (number, to - from));
+            let copied = key.copy_part(upload_id, part, &headers, upload.algorithm);
+            Ok(copied.await?)
         }
     };
     let starts = (1..).zip((0..len.div_ceil(part_len(len))).map(|number| number * part_len(len)));

@@ -1,11 +1,8 @@
 //! Batched object deletion with DeleteObjects.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use http::Method;
-use s3_client::{ApiError, ApiRequest, S3Client, child_text};
-use s3_types::Document;
+use s3_client::S3Client;
 
 use crate::error::Error;
 use crate::location::RemotePath;
@@ -63,61 +60,15 @@ impl BatchDeleter {
         if batch.is_empty() {
             return Ok(Vec::new());
         }
-        let mut document = Document::new("Delete");
-        for (key, version) in &batch {
-            document.element("Object", |document| {
-                document.text("Key", key);
-                document.optional("VersionId", version.as_deref());
-            });
-        }
-        let request = ApiRequest::new(Method::POST, &self.bucket.bucket, "").query("delete", "");
-        let request = request.bypass_governance(self.bypass_governance);
-        let response = self
+        let results = self
             .client
-            .send(&request.body(document.finish()).with_content_md5())
-            .await?
-            .parse_xml("DeleteResult")?;
-        let find_error = |key: &str, version: Option<&str>| {
-            let errors = response
-                .children
-                .iter()
-                .filter(|child| child.name == "Error");
-            let mut key_errors = errors.filter(|error| child_text(error, "Key") == key);
-            key_errors.find(|error| child_text(error, "VersionId") == version.unwrap_or_default())
-        };
-        let deleted = response
-            .children
-            .iter()
-            .filter(|child| child.name == "Deleted");
-        let markers: BTreeMap<&str, &str> = deleted
-            .map(|element| {
-                (
-                    child_text(element, "Key"),
-                    child_text(element, "DeleteMarkerVersionId"),
-                )
-            })
-            .collect();
-        let outcomes = batch.into_iter().map(|(key, version)| {
-            let object = self.bucket.join(&key);
-            let result = match find_error(&key, version.as_deref()) {
-                None => {
-                    let marker = markers
-                        .get(key.as_str())
-                        .filter(|id| version.is_none() && !id.is_empty());
-                    Ok(marker.map(|id| (*id).to_owned()))
-                }
-                Some(error) => Err(Error::Api(Box::new(ApiError {
-                    resource: object.to_string(),
-                    code: child_text(error, "Code").to_owned(),
-                    message: child_text(error, "Message").to_owned(),
-                    ..ApiError::default()
-                }))),
-            };
-            DeleteOutcome {
-                object,
-                version,
-                result,
-            }
+            .delete_objects(&self.bucket.bucket, &batch, self.bypass_governance)
+            .await?;
+        let outcomes = batch.into_iter().zip(results);
+        let outcomes = outcomes.map(|((key, version), result)| DeleteOutcome {
+            object: self.bucket.join(&key),
+            version,
+            result: result.map(|it| it.marker_id).map_err(Error::from),
         });
         Ok(outcomes.collect())
     }

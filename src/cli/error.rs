@@ -3,7 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use s3_client::ApiError;
+use s3_client::Error as ClientError;
 use serde_json::{Value, json};
 
 /// A failed command or operation. Every variant displays as a single line.
@@ -20,21 +20,10 @@ pub(crate) enum Error {
         /// The underlying error.
         source: io::Error,
     },
-    /// The connection failed or was interrupted.
-    #[error("{url} cannot be reached: {reason}")]
-    Unreachable {
-        /// The server URL.
-        url: String,
-        /// The root cause.
-        reason: String,
-    },
-    /// The server returned an error response.
-    #[error("{0}")]
-    Api(Box<ApiError>),
-    /// The transferred data does not match its checksum.
-    #[error("`{0}`: checksum mismatch; if a retry also fails, the source is corrupt")]
-    ChecksumMismatch(String),
-    /// The response is malformed or of an unexpected type.
+    /// A request failed.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// A command cannot use the response to a successful request.
     #[error("`{0}`: invalid response from the server")]
     InvalidResponse(String),
     /// This many operations failed. Each error has already been printed.
@@ -48,20 +37,6 @@ pub(crate) enum Error {
     Output(#[from] io::Error),
 }
 
-impl From<s3_client::Error> for Error {
-    fn from(error: s3_client::Error) -> Self {
-        use s3_client::Error as Cause;
-        match error {
-            Cause::Config(message) => Self::Usage(message),
-            Cause::Unreachable { url, reason } => Self::Unreachable { url, reason },
-            Cause::Api(api_error) => Self::Api(api_error),
-            Cause::ChecksumMismatch(name) => Self::ChecksumMismatch(name),
-            Cause::InvalidResponse(name) => Self::InvalidResponse(name),
-            Cause::Source(error) => Self::Input(error),
-        }
-    }
-}
-
 impl Error {
     /// Returns a `map_err` adapter that attaches `path` to an I/O error.
     pub(crate) fn file(path: &Path) -> impl FnOnce(io::Error) -> Self {
@@ -72,7 +47,7 @@ impl Error {
     /// Returns the S3 error code, or `""` if this is not an API error.
     pub(crate) fn code(&self) -> &str {
         match self {
-            Self::Api(api_error) => &api_error.code,
+            Self::Client(error) => error.code(),
             _ => "",
         }
     }
@@ -80,7 +55,7 @@ impl Error {
     /// Returns whether the resource or file does not exist.
     pub(crate) fn is_not_found(&self) -> bool {
         match self {
-            Self::Api(api_error) => api_error.status == 404,
+            Self::Client(error) => error.is_not_found(),
             Self::File { source, .. } => source.kind() == io::ErrorKind::NotFound,
             _ => false,
         }
@@ -88,15 +63,12 @@ impl Error {
 
     /// Returns whether the error is likely to be transient.
     pub(crate) fn is_retryable(&self) -> bool {
-        match self {
-            Self::Api(api_error) => api_error.is_retryable(),
-            _ => matches!(self, Self::Unreachable { .. }),
-        }
+        matches!(self, Self::Client(error) if error.is_retryable())
     }
 
     /// Returns a suggested remedy, if one is known.
     fn hint(&self) -> Option<&'static str> {
-        let is_locked = matches!(self, Self::Api(error) if error.message.contains("object lock"));
+        let is_locked = matches!(self, Self::Client(ClientError::Api(error)) if error.message.contains("object lock"));
         Some(match self.code() {
             "AccessDenied" if is_locked => {
                 "Use `retention info` and `legalhold info` to see what protects the version"
@@ -121,7 +93,7 @@ impl Error {
 
     fn io_hint(&self) -> Option<&'static str> {
         let reason = match self {
-            Self::Unreachable { reason, .. } => reason,
+            Self::Client(ClientError::Unreachable { reason, .. }) => reason,
             Self::File { source, .. } if source.kind() == io::ErrorKind::NotFound => {
                 return Some("If you meant a remote path, check the alias with `alias list`");
             }
@@ -147,7 +119,7 @@ impl Error {
     /// Formats the error in `mc`'s JSON format.
     pub(crate) fn to_json(&self) -> Value {
         let cause = match self {
-            Self::Api(api_error) => json!({
+            Self::Client(ClientError::Api(api_error)) => json!({
                 "message": api_error.message,
                 "error": { "Code": api_error.code, "Message": api_error.message, "StatusCode": api_error.status },
             }),
@@ -163,13 +135,14 @@ mod tests {
     use super::*;
 
     fn api_error(code: &str, status: u16) -> Error {
-        Error::Api(Box::new(ApiError {
+        ClientError::Api(Box::new(s3_client::ApiError {
             resource: "local/photos".to_owned(),
             status,
             code: code.to_owned(),
             message: "Request failed.".to_owned(),
-            region: None,
+            ..Default::default()
         }))
+        .into()
     }
 
     #[test]

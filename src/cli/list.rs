@@ -7,10 +7,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use auth::url_decode;
-use http::Method;
-use s3_client::{ApiRequest, ApiResponse, S3Client, child_text};
-use s3_types::{Element, parse_http_date, parse_iso8601};
+use s3_client::{ApiResponse, ListKind, ListQuery, PageEntry, S3Client};
+use s3_types::parse_http_date;
 use types::Timestamp;
 
 use crate::error::Error;
@@ -92,6 +90,26 @@ impl ListEntry {
             .is_some_and(|version| version.is_delete_marker)
     }
 
+    fn from_page(entry: PageEntry, operation: ListKind) -> Self {
+        let listed = entry.version;
+        Self {
+            name: listed.key,
+            kind: EntryKind::File,
+            size: listed.size,
+            modified: listed.modified,
+            etag: match operation {
+                ListKind::Uploads => listed.id.clone(),
+                _ => listed.etag,
+            },
+            storage_class: entry.storage_class,
+            version: (operation == ListKind::Versions).then_some(VersionInfo {
+                id: listed.id,
+                is_latest: entry.is_latest,
+                is_delete_marker: listed.is_delete_marker,
+            }),
+        }
+    }
+
     fn folder(name: String) -> Self {
         Self {
             name,
@@ -117,6 +135,14 @@ pub(crate) enum ListMode {
 }
 
 impl ListMode {
+    fn operation(self) -> ListKind {
+        match self {
+            Self::Objects => ListKind::Objects,
+            Self::Versions | Self::ObjectsAt(_) | Self::VersionsUntil(_) => ListKind::Versions,
+            Self::Uploads => ListKind::Uploads,
+        }
+    }
+
     /// Returns whether the listing shows an earlier point in time.
     pub(crate) fn is_rewind(self) -> bool {
         matches!(self, Self::ObjectsAt(_) | Self::VersionsUntil(_))
@@ -168,13 +194,11 @@ impl Listing {
 pub(crate) struct BucketLister {
     client: Arc<S3Client>,
     bucket: String,
-    prefix: String,
     /// Length of the folder prefix that is stripped from each key.
     folder_len: usize,
     mode: ListMode,
-    depth: Depth,
-    /// Query parameters for the next page, or `None` after the last page.
-    next_page: Option<Vec<(&'static str, String)>>,
+    /// The request for the next page, or `None` after the last page.
+    next_page: Option<ListQuery>,
     page: VecDeque<ListEntry>,
     /// State for [`ListMode::includes`], kept here because a key's versions can span pages.
     last_resolved_key: Option<String>,
@@ -218,14 +242,14 @@ impl BucketLister {
         mode: ListMode,
         depth: Depth,
     ) -> Self {
+        let mut query = ListQuery::new(mode.operation(), &prefix);
+        query.is_delimited = depth == Depth::Shallow;
         Self {
             client,
             bucket: bucket.to_owned(),
-            prefix,
             folder_len,
             mode,
-            depth,
-            next_page: Some(Vec::new()),
+            next_page: Some(query),
             page: VecDeque::new(),
             last_resolved_key: None,
         }
@@ -233,109 +257,32 @@ impl BucketLister {
 
     pub(crate) async fn next(&mut self) -> Result<Option<ListEntry>, Error> {
         while self.page.is_empty() {
-            let Some(markers) = self.next_page.take() else {
+            let Some(query) = self.next_page.take() else {
                 return Ok(None);
             };
-            self.fetch_page(markers).await?;
+            self.fetch_page(&query).await?;
         }
         Ok(self.page.pop_front())
     }
 
-    /// Fetches a page.
-    async fn fetch_page(&mut self, markers: Vec<(&'static str, String)>) -> Result<(), Error> {
-        let (root, operation) = match self.mode {
-            ListMode::Objects => ("ListBucketResult", ("list-type", "2")),
-            ListMode::Versions | ListMode::ObjectsAt(_) | ListMode::VersionsUntil(_) => {
-                ("ListVersionsResult", ("versions", ""))
+    async fn fetch_page(&mut self, query: &ListQuery) -> Result<(), Error> {
+        let page = self.client.list_page(&self.bucket, query).await?;
+        let objects = page.entries.into_iter();
+        let objects = objects.map(|entry| ListEntry::from_page(entry, self.mode.operation()));
+        let folders = page.prefixes.into_iter().map(ListEntry::folder);
+        let mut entries: Vec<_> = objects.chain(folders).collect();
+        for entry in &mut entries {
+            if entry.name.is_char_boundary(self.folder_len) {
+                entry.name.drain(..self.folder_len);
             }
-            ListMode::Uploads => ("ListMultipartUploadsResult", ("uploads", "")),
-        };
-        let mut request =
-            ApiRequest::new(Method::GET, &self.bucket, "").query(operation.0, operation.1);
-        request = request
-            .query("prefix", &self.prefix)
-            .query("encoding-type", "url");
-        if self.depth == Depth::Shallow {
-            request = request.query("delimiter", "/");
-        }
-        // A page that ends with a common prefix has no version marker, and AWS rejects empty
-        // markers.
-        for (name, value) in markers.iter().filter(|(_, value)| !value.is_empty()) {
-            request = request.query(name, value);
-        }
-        let document = self.client.send(&request).await?.parse_xml(root)?;
-        let encoded = child_text(&document, "EncodingType") == "url";
-        let decode = |value: &str| match encoded {
-            true => url_decode(value).ok_or_else(|| Error::InvalidResponse(self.bucket.clone())),
-            false => Ok(value.to_owned()),
-        };
-        let mut page = Vec::with_capacity(document.children.len());
-        for child in &document.children {
-            let Some((key, mut entry)) = parse_entry(child) else {
-                continue;
-            };
-            let key = decode(key)?;
-            key.get(self.folder_len..)
-                .unwrap_or(&key)
-                .clone_into(&mut entry.name);
-            page.push(entry);
         }
         if self.mode == ListMode::Objects {
-            // The response lists common prefixes after the objects, so restore key order.
-            page.sort_by(|a, b| a.name.cmp(&b.name));
+            entries.sort_by(|a, b| a.name.cmp(&b.name));
         }
-        page.retain(|entry| self.mode.includes(entry, &mut self.last_resolved_key));
-        self.page = page.into();
-        if child_text(&document, "IsTruncated") == "true" {
-            let marker = decode(child_text(&document, "NextKeyMarker"))?;
-            let field = |name| child_text(&document, name).to_owned();
-            self.next_page = Some(match self.mode {
-                ListMode::Objects => vec![("continuation-token", field("NextContinuationToken"))],
-                ListMode::Versions | ListMode::ObjectsAt(_) | ListMode::VersionsUntil(_) => vec![
-                    ("key-marker", marker),
-                    ("version-id-marker", field("NextVersionIdMarker")),
-                ],
-                ListMode::Uploads => vec![
-                    ("key-marker", marker),
-                    ("upload-id-marker", field("NextUploadIdMarker")),
-                ],
-            });
-        }
+        entries.retain(|entry| self.mode.includes(entry, &mut self.last_resolved_key));
+        (self.page, self.next_page) = (entries.into(), page.next);
         Ok(())
     }
-}
-
-/// Parses a key and its entry. Returns `None` for elements that describe the listing itself.
-fn parse_entry(element: &Element) -> Option<(&str, ListEntry)> {
-    let field = |name| child_text(element, name);
-    let time = |name| parse_iso8601(field(name)).unwrap_or_default();
-    let name = element.name.as_str();
-    if name == "CommonPrefixes" {
-        return Some((field("Prefix"), ListEntry::folder(String::new())));
-    }
-    let version = (name != "Contents").then(|| VersionInfo {
-        id: field("VersionId").to_owned(),
-        is_latest: field("IsLatest") == "true",
-        is_delete_marker: name == "DeleteMarker",
-    });
-    let entry = match name {
-        "Contents" | "Version" | "DeleteMarker" => ListEntry {
-            size: field("Size").parse().unwrap_or(0),
-            modified: time("LastModified"),
-            etag: field("ETag").trim_matches('"').to_owned(),
-            storage_class: field("StorageClass").to_owned(),
-            version,
-            ..ListEntry::default()
-        },
-        "Upload" => ListEntry {
-            modified: time("Initiated"),
-            etag: field("UploadId").to_owned(),
-            storage_class: field("StorageClass").to_owned(),
-            ..ListEntry::default()
-        },
-        _ => return None,
-    };
-    Some((field("Key"), entry))
 }
 
 /// A directory listing. Follows symbolic links and skips special files such as sockets.
@@ -466,29 +413,5 @@ mod tests {
                 .unwrap()
                 .is_not_found()
         );
-    }
-
-    #[test]
-    fn parses_every_entry_type() {
-        let document = "<R><Name>b</Name><Contents><Key>a</Key><Size>5</Size><ETag>&quot;x&quot;</ETag></Contents>\
-            <CommonPrefixes><Prefix>c/</Prefix></CommonPrefixes><DeleteMarker><Key>d</Key><VersionId>v</VersionId>\
-            <IsLatest>true</IsLatest></DeleteMarker><Upload><Key>u</Key><UploadId>id</UploadId></Upload></R>";
-        let document = Element::parse(document.as_bytes(), "R", 1000).unwrap();
-        let entries: Vec<(&str, ListEntry)> =
-            document.children.iter().filter_map(parse_entry).collect();
-        assert_eq!(
-            entries.iter().map(|(key, _)| *key).collect::<Vec<_>>(),
-            ["a", "c/", "d", "u"]
-        );
-        assert_eq!((entries[0].1.size, entries[0].1.etag.as_str()), (5, "x"));
-        assert_eq!(entries[1].1.kind, EntryKind::Folder);
-        assert!(
-            entries[2]
-                .1
-                .version
-                .as_ref()
-                .is_some_and(|version| version.is_delete_marker && version.is_latest)
-        );
-        assert_eq!(entries[3].1.etag, "id");
     }
 }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use s3_client::{RemoteKey, S3Client};
+
 use crate::error::Error;
 
 /// An `ALIAS/BUCKET/KEY` path. An empty key denotes the bucket, and an empty bucket the server.
@@ -106,6 +108,15 @@ impl Location {
 }
 
 impl RemotePath {
+    /// Returns the handle for operations on this object. `client` must be that of the alias.
+    pub(crate) fn on<'a>(&'a self, client: &'a S3Client) -> RemoteKey<'a> {
+        RemoteKey {
+            client,
+            bucket: &self.bucket,
+            key: &self.key,
+        }
+    }
+
     /// Appends a relative name, which may contain slashes but must not start with one.
     pub(crate) fn join(&self, name: &str) -> Self {
         let (bucket, key) = match (self.bucket.as_str(), self.key.as_str()) {

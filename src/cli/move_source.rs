@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use http::{HeaderValue, Method};
-use s3_client::{ApiRequest, now};
+use http::{HeaderMap, HeaderValue, header::IF_MATCH};
+use s3_client::now;
 use s3_types::parse_http_date;
 use tokio::time::sleep;
 use types::Timestamp;
@@ -102,21 +102,27 @@ async fn remove_object(object: RemoteObject, may_be_target: bool) -> Result<(), 
         entry,
         ..
     } = object;
-    if may_be_target {
-        let current = RemoteObject::stat(client.clone(), remote.clone(), None).await?;
-        if current.entry.modified.as_secs() != entry.modified.as_secs() {
-            return Err(source_changed(&Location::Remote(remote)));
-        }
+    // MinIO ignores `If-Match` on a deletion.
+    let current = match RemoteObject::stat(client.clone(), remote.clone(), None).await {
+        Err(error) if error.is_not_found() && !may_be_target => None,
+        current => Some(current?.entry),
+    };
+    let has_changed = |current: ListEntry| {
+        current.etag != entry.etag
+            || may_be_target && current.modified.as_secs() != entry.modified.as_secs()
+    };
+    if current.is_some_and(has_changed) {
+        return Err(source_changed(&Location::Remote(remote)));
     }
-    let delete = || ApiRequest::new(Method::DELETE, &remote.bucket, &remote.key);
     let etag = HeaderValue::try_from(format!("\"{}\"", entry.etag));
     let etag = etag.map_err(|_| Error::InvalidResponse(remote.to_string()))?;
-    match client.send(&delete().header("if-match", etag)).await {
+    let (key, condition) = (remote.on(&client), HeaderMap::from_iter([(IF_MATCH, etag)]));
+    match key.delete_object(None, &condition).await {
         Err(error) if error.code() == "PreconditionFailed" => {
             Err(source_changed(&Location::Remote(remote)))
         }
         Err(error) if error.code() == "NotImplemented" => {
-            Ok(client.send(&delete()).await.map(drop)?)
+            Ok(key.delete_object(None, &HeaderMap::new()).await.map(drop)?)
         }
         // An earlier attempt succeeded, but its response was lost.
         Err(error) if error.code() == "NoSuchKey" => Ok(()),

@@ -4,17 +4,15 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use auth::PayloadHash;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue};
 use indicatif::ProgressBar;
-use s3_client::{ApiRequest, S3Client, child_text, decode_metadata, is_metadata_header};
-use s3_types::{
-    Checksum, ChecksumAlgorithm, ChecksumType, Document, ObjectChecksum, combine_crcs,
-    composite_checksum,
+use s3_client::{
+    Payload, RemoteKey, S3Client, Stored, UploadedPart, decode_metadata, is_metadata_header,
 };
+use s3_types::{ChecksumAlgorithm, ChecksumType};
 use tokio::task::{JoinHandle, spawn};
 
 use crate::checksum::compute_checksum;
@@ -57,15 +55,6 @@ impl PartOptions {
     }
 }
 
-/// A part that the server has stored.
-#[derive(Debug, Clone)]
-pub(crate) struct UploadedPart {
-    number: u32,
-    etag: String,
-    checksum: Option<Checksum>,
-    len: u64,
-}
-
 impl Upload {
     /// Uploads `stream`, as a multipart upload if it has more than one chunk.
     ///
@@ -75,7 +64,7 @@ impl Upload {
         self,
         mut stream: ChunkStream,
         resume_file: Option<ResumeFile>,
-    ) -> Result<(), Error> {
+    ) -> Result<Stored, Error> {
         if let Some(len) = self.parts.len {
             stream = stream.rechunk(len);
         }
@@ -93,7 +82,7 @@ impl Upload {
             Err(error) => Err(error),
         };
         match (&result, resume_file) {
-            (Ok(()), Some(resume_file)) => resume_file.remove(),
+            (Ok(_), Some(resume_file)) => resume_file.remove(),
             (Err(_), None) => self.abort(&upload_id).await,
             _ => {}
         }
@@ -101,7 +90,7 @@ impl Upload {
     }
 
     /// Uploads `stream` with one PutObject, buffering all of it in memory to allow retries.
-    pub(crate) async fn run_single_put(self, mut stream: ChunkStream) -> Result<(), Error> {
+    pub(crate) async fn run_single_put(self, mut stream: ChunkStream) -> Result<Stored, Error> {
         let mut body = Vec::new();
         while let Some(chunk) = stream.next().await? {
             body.extend_from_slice(&chunk);
@@ -112,37 +101,17 @@ impl Upload {
     /// Aborts a failed upload. Errors are ignored: the caller reports the original failure, and
     /// servers eventually expire stale uploads.
     pub(crate) async fn abort(&self, upload_id: &str) {
-        let _ = self
-            .client
-            .send(&self.request(Method::DELETE, upload_id))
-            .await;
+        let _ = self.key().abort_upload(upload_id).await;
     }
 
-    async fn put(&self, bytes: Bytes) -> Result<(), Error> {
-        let request = ApiRequest::new(Method::PUT, &self.target.bucket, &self.target.key)
-            .headers(&self.headers);
-        let request = self
-            .with_checksum(request, compute_checksum(self.algorithm, &bytes))
-            .body(bytes);
-        Ok(self.client.send(&request).await.map(drop)?)
+    async fn put(&self, bytes: Bytes) -> Result<Stored, Error> {
+        let checksum = compute_checksum(self.algorithm, &bytes);
+        let payload = Payload::Buffered(bytes, checksum, self.progress.clone());
+        Ok(self.key().put_object(None, &self.headers, payload).await?)
     }
 
-    /// Builds a request for an existing multipart upload.
-    fn request(&self, method: Method, upload_id: &str) -> ApiRequest {
-        ApiRequest::new(method, &self.target.bucket, &self.target.key)
-            .query("uploadId", upload_id)
-            .headers(&self.client.transport.sse.access_headers(&self.target))
-    }
-
-    /// Adds the signed checksum header, which the server verifies. The payload's SHA-256 only adds
-    /// protection against tampering, so it is skipped over HTTPS.
-    fn with_checksum(&self, mut request: ApiRequest, checksum: Checksum) -> ApiRequest {
-        if let Ok(value) = HeaderValue::from_str(&checksum.to_base64()) {
-            request = request.header(self.algorithm.header(), value);
-        }
-        request.payload_hash = self.client.is_secure().then_some(PayloadHash::Unsigned);
-        request.progress.clone_from(&self.progress);
-        request
+    pub(crate) fn key(&self) -> RemoteKey<'_> {
+        self.target.on(&self.client)
     }
 
     /// Resumes the saved upload if it is still open, or starts a new one. Returns the upload ID and
@@ -155,10 +124,10 @@ impl Upload {
             return Ok((self.initiate(Some(self.algorithm)).await?, BTreeMap::new()));
         };
         if let Some(upload_id) = resume_file.upload_id() {
-            match self.list_parts(&upload_id).await {
+            match self.key().list_parts(&upload_id, self.algorithm).await {
                 Ok(parts) => return Ok((upload_id, parts)),
                 Err(error) if error.is_not_found() => {}
-                Err(error) => return Err(error),
+                Err(error) => return Err(error.into()),
             }
         }
         let upload_id = self.initiate(Some(self.algorithm)).await?;
@@ -171,62 +140,12 @@ impl Upload {
         &self,
         algorithm: Option<ChecksumAlgorithm>,
     ) -> Result<String, Error> {
-        let request = ApiRequest::new(Method::POST, &self.target.bucket, &self.target.key)
-            .query("uploads", "");
-        let mut request = request.headers(&self.headers);
-        if let Some(algorithm) = algorithm {
-            let checksum_type = match ChecksumType::FullObject.check(algorithm) {
-                Ok(()) => "FULL_OBJECT",
-                Err(_) => "COMPOSITE",
-            };
-            request = request
-                .header(
-                    "x-amz-checksum-algorithm",
-                    HeaderValue::from_static(algorithm.as_str()),
-                )
-                .header(
-                    "x-amz-checksum-type",
-                    HeaderValue::from_static(checksum_type),
-                );
-        }
-        let result = self
-            .client
-            .send(&request)
-            .await?
-            .parse_xml("InitiateMultipartUploadResult")?;
-        Ok(child_text(&result, "UploadId").to_owned())
-    }
-
-    /// Lists the stored parts by part number.
-    async fn list_parts(&self, upload_id: &str) -> Result<BTreeMap<u32, UploadedPart>, Error> {
-        let mut parts = BTreeMap::new();
-        let mut marker = "0".to_owned();
-        loop {
-            let request = self
-                .request(Method::GET, upload_id)
-                .query("part-number-marker", &marker);
-            let page = self
-                .client
-                .send(&request)
-                .await?
-                .parse_xml("ListPartsResult")?;
-            for part in page.children.iter().filter(|child| child.name == "Part") {
-                let part = UploadedPart {
-                    number: child_text(part, "PartNumber").parse().unwrap_or(0),
-                    etag: child_text(part, "ETag").to_owned(),
-                    checksum: Checksum::parse(
-                        self.algorithm,
-                        child_text(part, self.algorithm.element()),
-                    ),
-                    len: child_text(part, "Size").parse().unwrap_or(0),
-                };
-                parts.insert(part.number, part);
-            }
-            if child_text(&page, "IsTruncated") != "true" {
-                return Ok(parts);
-            }
-            child_text(&page, "NextPartNumberMarker").clone_into(&mut marker);
-        }
+        let checksum = algorithm.map(|it| match ChecksumType::FullObject.check(it) {
+            Ok(()) => (it, ChecksumType::FullObject),
+            Err(_) => (it, ChecksumType::Composite),
+        });
+        let created = self.key().create_upload(None, &self.headers, checksum);
+        Ok(created.await?)
     }
 
     /// Uploads all chunks as parts. `buffered` holds the chunks already read, in reverse order.
@@ -291,93 +210,17 @@ impl Upload {
             }
             return Ok(existing);
         }
-        let request = self
-            .request(Method::PUT, upload_id)
-            .query("partNumber", &number.to_string());
-        let response = self
-            .client
-            .send(&self.with_checksum(request, checksum).body(bytes))
-            .await?;
-        let etag = response.header("etag").to_owned();
-        let checksum = Some(checksum);
-        Ok(UploadedPart {
-            number,
-            etag,
-            checksum,
-            len,
-        })
+        let payload = Payload::Buffered(bytes, checksum, self.progress.clone());
+        Ok(self.key().upload_part(upload_id, number, payload).await?)
     }
 
-    /// Copies a part from an existing object with UploadPartCopy.
-    pub(crate) async fn copy_part(
-        &self,
-        upload_id: &str,
-        (number, len): (u32, u64),
-        source: &HeaderMap,
-    ) -> Result<UploadedPart, Error> {
-        let request = self
-            .request(Method::PUT, upload_id)
-            .query("partNumber", &number.to_string());
-        let copied = self
-            .client
-            .send(&request.headers(source))
-            .await?
-            .parse_xml("CopyPartResult")?;
-        Ok(UploadedPart {
-            number,
-            etag: child_text(&copied, "ETag").to_owned(),
-            checksum: Checksum::parse(
-                self.algorithm,
-                child_text(&copied, self.algorithm.element()),
-            ),
-            len,
-        })
-    }
-
-    /// Completes the upload and verifies the object's checksum against those of the parts.
     pub(crate) async fn complete(
         &self,
         upload_id: &str,
         parts: &[UploadedPart],
-    ) -> Result<(), Error> {
-        let mut document = Document::new("CompleteMultipartUpload");
-        for part in parts {
-            document.element("Part", |document| {
-                document.unescaped_text("PartNumber", part.number);
-                document.text("ETag", &part.etag);
-                let checksum = part.checksum.map(|checksum| checksum.to_base64());
-                document.optional(self.algorithm.element(), checksum.as_deref());
-            });
-        }
-        let request = self
-            .request(Method::POST, upload_id)
-            .body(document.finish());
-        let result = self
-            .client
-            .send(&request)
-            .await?
-            .parse_xml("CompleteMultipartUploadResult")?;
-        let reported = child_text(&result, self.algorithm.element());
-        let expected: Option<Vec<(Checksum, u64)>> = parts
-            .iter()
-            .map(|part| Some((part.checksum?, part.len)))
-            .collect();
-        // Older servers return a composite checksum regardless of the requested type.
-        let expected = expected.and_then(|parts| match reported.contains('-') {
-            true => composite_checksum(
-                &parts
-                    .into_iter()
-                    .map(|(checksum, _)| checksum)
-                    .collect::<Vec<_>>(),
-            ),
-            false => combine_crcs(&parts),
-        });
-        let differs =
-            |expected: ObjectChecksum| !reported.is_empty() && expected.to_text() != reported;
-        match expected.is_some_and(differs) {
-            true => Err(Error::ChecksumMismatch(self.target.to_string())),
-            false => Ok(()),
-        }
+    ) -> Result<Stored, Error> {
+        let (key, headers) = (self.key(), HeaderMap::new());
+        Ok(key.complete_upload(upload_id, parts, &headers).await?)
     }
 }
 

@@ -5,14 +5,14 @@ mod encoder;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use auth::url_decode;
 use bytes::Bytes;
 use futures_util::stream::try_unfold;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, LAST_MODIFIED};
 use http::{HeaderValue, Response};
 use http_body::{Body, Frame};
 use http_body_util::{BodyExt, StreamBody};
-use s3_types::{Element, ErrorCode, S3Error, parse_http_date};
+use s3_client::{ListKind, ListQuery};
+use s3_types::{ErrorCode, S3Error, parse_http_date};
 use server_host::clock_ms;
 use server_http::console_counters::ZipResult;
 use server_http::counters::Metrics;
@@ -22,7 +22,7 @@ use tokio::task::yield_now;
 use types::{ObjectKey, Timestamp};
 
 use self::encoder::ZipEncoder;
-use crate::api_client::{ApiClient, ApiRequest, check_status, find_text, read_document};
+use crate::api_client::{ApiClient, ApiRequest, check_status, read_document};
 use crate::context::RequestContext;
 use crate::error::Error;
 use crate::objects::{content_disposition, safe_file_name};
@@ -185,31 +185,18 @@ impl KeyList {
         prefix: &str,
         memory: &Arc<Semaphore>,
     ) -> Result<(), Error> {
-        let mut token: Option<String> = None;
-        loop {
-            let mut query = vec![
-                ("list-type", "2"),
-                ("encoding-type", "url"),
-                ("prefix", prefix),
-            ];
-            query.extend(token.as_deref().map(|token| ("continuation-token", token)));
-            let response = client.send(ApiRequest::s3(bucket, "", &query)?).await?;
-            let body = read_document(response).await?;
-            let page = Element::parse(&body, "ListBucketResult", body.len())?;
-            for key in page
-                .children
-                .iter()
-                .filter_map(|entry| find_text(entry, "Key"))
-            {
-                let key =
-                    url_decode(key).ok_or_else(|| Error::internal("invalid key in listing"))?;
-                self.add(key, memory)?;
+        let mut next = Some(ListQuery::new(ListKind::Objects, prefix));
+        while let Some(query) = next {
+            let request = ApiRequest::s3(bucket, "", &query.parameters())?;
+            let body = read_document(client.send(request).await?).await?;
+            let page = query.parse_page(&body);
+            let page = page.ok_or_else(|| Error::internal("invalid listing"))?;
+            for entry in page.entries {
+                self.add(entry.version.key, memory)?;
             }
-            token = find_text(&page, "NextContinuationToken").map(str::to_owned);
-            if token.is_none() {
-                return Ok(());
-            }
+            next = page.next;
         }
+        Ok(())
     }
 }
 

@@ -1,18 +1,23 @@
 //! A client for the S3 and admin APIs of Sarsen, MinIO and AWS, shared by the command-line client,
-//! migration and replication.
+//! migration, replication and the console.
 //!
 //! # Invariants
 //!
 //! - The crate uses only public HTTP APIs, and does not depend on server internals.
+//! - A typed operation succeeds only if the response confirms it. A proxy can send status 200 too.
 //! - Paths are never normalized: `.`, `..` and `//` are valid in object keys.
 //! - Listings and transfers of versions use constant memory.
 
 mod admin;
 mod body;
 mod client;
+mod delete;
 mod error;
 mod json_lines;
+mod list_page;
 mod listing;
+mod multipart;
+mod object;
 mod rate_limit;
 mod read;
 mod request;
@@ -27,9 +32,13 @@ mod write;
 pub use admin::{AdminRequest, array_items, encrypt_request, parse_document, str_field};
 pub use body::ByteStream;
 pub use client::{Download, Endpoint, S3Client, TransportOptions, now};
+pub use delete::Deleted;
 pub use error::{ApiError, Error};
 pub use json_lines::JsonLines;
+pub use list_page::{ListKind, ListPage, ListQuery, PageEntry};
 pub use listing::{ListedVersion, VersionLister};
+pub use multipart::UploadedPart;
+pub use object::{Payload, Stored};
 pub use rate_limit::RateLimiter;
 pub use request::{ApiRequest, ApiResponse, child_text};
 pub use resolver::{HostOverride, parse_override};

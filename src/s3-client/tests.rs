@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use http::Method;
+use http::{HeaderMap, Method};
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -92,6 +92,51 @@ async fn slow_or_short_source_is_not_blamed_on_the_server() {
 }
 
 #[tokio::test]
+async fn status_200_alone_confirms_no_operation() {
+    for page in [
+        response(200, "", " "),
+        response(200, "etag: \"5f-1a\"\r\n", "<html>Maintenance</html>"),
+        response(200, "", "<CompleteMultipartUploadResult/>"),
+    ] {
+        let (client, _) = serve(vec![page; 10]).await;
+        let key = RemoteKey {
+            client: &client,
+            bucket: "b",
+            key: "k",
+        };
+        let read: &ReadRange<'_> = &|_| async { Ok(zeros(0)) }.boxed();
+        let (payload, headers) = (|| Payload::Streamed(read, 0..0, None), HeaderMap::new());
+        let query = ListQuery::new(ListKind::Objects, "");
+        let errors = [
+            key.put_object(None, &headers, payload()).await.err(),
+            key.copy_object(None, &headers).await.err(),
+            key.create_upload(None, &headers, None).await.err(),
+            key.upload_part("u", 1, payload()).await.err(),
+            key.complete_upload("u", &[], &headers).await.err(),
+            key.abort_upload("u").await.err(),
+            key.delete_object(None, &headers).await.err(),
+            client.delete_objects("b", &[], false).await.err(),
+            client.list_page("b", &query).await.err(),
+            client.list_buckets().await.err(),
+        ];
+        let is_invalid = |error: &Option<Error>| matches!(error, Some(Error::InvalidResponse(_)));
+        assert!(errors.iter().all(is_invalid), "{errors:?}");
+    }
+}
+
+#[tokio::test]
+async fn batch_deletion_fails_for_versions_that_the_result_omits() {
+    let result = "<DeleteResult><Deleted><Key>a</Key><VersionId>1</VersionId></Deleted>\
+                  <Error><Key>b</Key><Code>AccessDenied</Code></Error></DeleteResult>";
+    let (client, _) = serve(vec![response(200, "", result)]).await;
+    let objects = [("a", Some("1")), ("a", Some("2")), ("b", None), ("c", None)];
+    let objects = objects.map(|(key, id)| (key.to_owned(), id.map(str::to_owned)));
+    let outcomes = client.delete_objects("b", &objects, false).await.unwrap();
+    let codes = outcomes.iter().map(|it| it.as_ref().err().map(Error::code));
+    assert!(codes.eq([None, Some(""), Some("AccessDenied"), Some("")]));
+}
+
+#[tokio::test]
 async fn link_local_addresses_are_refused_in_any_notation() {
     assert!(client("http://169.254.169.254", true).is_err());
     let client = client("http://0xa9fea9fe", true).unwrap();
@@ -113,7 +158,12 @@ async fn listing_joins_pages_and_survives_malformed_metadata() {
     let metadata = "<UserMetadata><X-Amz-Meta-A>b</X-Amz-Meta-A><x-amz-object-lock-legal-hold>ON\
                     </x-amz-object-lock-legal-hold></UserMetadata><UserTags>t=%26</UserTags>";
     let malformed = "<UserMetadata><X-Amz-Meta-'>b</X-Amz-Meta-a></UserMetadata>";
-    let pages = vec![page(truncated, metadata), page("", malformed), page("", "")];
+    let last = "<IsTruncated>false</IsTruncated>";
+    let pages = vec![
+        page(truncated, metadata),
+        page(last, malformed),
+        page(last, ""),
+    ];
     let (client, requests) = serve(pages).await;
     let mut lister = VersionLister::new(client, "b", "").with_metadata();
     let versions = lister.next_key().await.unwrap().unwrap();

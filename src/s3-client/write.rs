@@ -8,14 +8,15 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, Method};
 use s3_types::{
-    Checksum, ChecksumType, Document, ObjectChecksum, combine_crcs, composite_checksum,
-    iso8601_nanos, multipart_etag,
+    Checksum, ChecksumType, ObjectChecksum, combine_crcs, composite_checksum, iso8601_nanos,
+    multipart_etag,
 };
 use types::NanoTimestamp;
 
 use crate::body::ByteStream;
 use crate::error::Error;
-use crate::request::{ApiRequest, ApiResponse, child_text};
+use crate::multipart::UploadedPart;
+use crate::object::{Payload, Stored};
 use crate::version::{
     ForeignPart, ForeignVersion, NULL_VERSION, RemoteKey, STORAGE_CLASS, set_header,
 };
@@ -71,7 +72,7 @@ impl RemoteKey<'_> {
                     _ => Err(error),
                 }
             }
-            result => result,
+            result => result.map(drop),
         }
     }
 
@@ -84,7 +85,7 @@ impl RemoteKey<'_> {
         self,
         version: &ForeignVersion,
         read: &ReadRange<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<Stored, Error> {
         self.upload(version, &Identity::default(), read).await
     }
 
@@ -154,131 +155,78 @@ impl RemoteKey<'_> {
         version: &ForeignVersion,
         identity: &Identity<'_>,
         read: &ReadRange<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<Stored, Error> {
         let mut headers = version.attributes.creation_headers()?;
         headers.extend(identity.at_creation.clone());
         if !version.parts.is_empty() || version.size > PUT_LEN_MAX {
             return self
-                .upload_multipart(version, identity, headers, read)
+                .upload_multipart(version, identity, &headers, read)
                 .await;
         }
-        let request = self.request(Method::PUT, identity.id).headers(&headers);
-        let mut request = request.headers(&identity.at_completion);
+        headers.extend(identity.at_completion.clone());
         if let Some(md5) = parse_md5(&version.etag).filter(|_| version.etag_is_md5) {
-            set_header(&mut request.headers, "content-md5", &STANDARD.encode(md5))?;
+            set_header(&mut headers, "content-md5", &STANDARD.encode(md5))?;
         }
         let checksum = version
             .checksum
             .filter(|it| it.kind == ChecksumType::FullObject);
-        let checksum = checksum.map(|it| it.checksum);
-        let sent = self.send_range(request, 0..version.size, checksum, read);
-        sent.await.map(drop)
-    }
-
-    async fn send_range(
-        self,
-        mut request: ApiRequest,
-        range: Range<u64>,
-        checksum: Option<Checksum>,
-        read: &ReadRange<'_>,
-    ) -> Result<ApiResponse, Error> {
-        if let Some(checksum) = checksum {
-            let name = checksum.algorithm().header();
-            set_header(&mut request.headers, name, &checksum.to_base64())?;
-        }
-        let (request, range) = (&request, &range);
-        let attempt = || async move {
-            let (len, body) = (range.end - range.start, read(range.clone()).await?);
-            self.client.send_stream(request, len, body).await
-        };
-        match self.client.retry(attempt).await {
-            Err(error) if matches!(error.code(), "BadDigest" | "XAmzContentChecksumMismatch") => {
-                Err(Error::ChecksumMismatch(self.name()))
-            }
-            result => result,
-        }
+        let payload = Payload::Streamed(read, 0..version.size, checksum.map(|it| it.checksum));
+        self.put_object(identity.id, &headers, payload).await
     }
 
     async fn upload_multipart(
         self,
         version: &ForeignVersion,
         identity: &Identity<'_>,
-        mut headers: HeaderMap,
+        headers: &HeaderMap,
         read: &ReadRange<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<Stored, Error> {
         let checksum = version
             .checksum
-            .filter(|it| parts_match(it, &version.parts));
-        if let Some(ObjectChecksum { checksum, kind, .. }) = checksum {
-            let algorithm = checksum.algorithm().as_str();
-            set_header(&mut headers, "x-amz-checksum-algorithm", algorithm)?;
-            set_header(&mut headers, "x-amz-checksum-type", kind.as_str())?;
-        }
-        let request = self.request(Method::POST, identity.id).query("uploads", "");
-        let response = self.client.send(&request.headers(&headers)).await?;
-        let document = response.parse_xml("InitiateMultipartUploadResult")?;
-        let upload_id = child_text(&document, "UploadId");
-        let request = |method| self.request(method, None).query("uploadId", upload_id);
+            .filter(|it| parts_match(it, &version.parts))
+            .map(|it| (it.checksum.algorithm(), it.kind));
+        let upload_id = self.create_upload(identity.id, headers, checksum).await?;
         let upload = async {
             let parts = part_ranges(version, checksum.is_some());
-            let put = request(Method::PUT);
-            let body = self.upload_parts(version, parts, &put, read);
-            let complete = request(Method::POST).headers(&identity.at_completion);
-            self.client
-                .send(&complete.body(body.await?))
+            let parts = self.upload_parts(version, parts, &upload_id, read).await?;
+            self.complete_upload(&upload_id, &parts, &identity.at_completion)
                 .await
-                .map(drop)
         };
         let result = upload.await;
         if result.is_err() {
             // The server expires the upload if this fails too.
-            let _ = self.client.send(&request(Method::DELETE)).await;
+            let _ = self.abort_upload(&upload_id).await;
         }
         result
     }
 
-    /// Uploads and verifies the parts. Returns the body of CompleteMultipartUpload.
+    /// Uploads the parts, and verifies them against the version's ETag.
     async fn upload_parts(
         self,
         version: &ForeignVersion,
         parts: Vec<PartRange>,
-        request: &ApiRequest,
+        upload_id: &str,
         read: &ReadRange<'_>,
-    ) -> Result<String, Error> {
+    ) -> Result<Vec<UploadedPart>, Error> {
         let upload = |part: PartRange| async move {
-            let request = request
-                .clone()
-                .query("partNumber", &part.number.to_string());
-            let sent = self.send_range(request, part.range.clone(), part.checksum, read);
-            let response = sent.await?;
-            let etag = response.header("etag").trim_matches('"').to_owned();
-            let is_md5 = response.header("x-amz-server-side-encryption") != "aws:kms";
-            Ok::<_, Error>((part, parse_md5(&etag).filter(|_| is_md5), etag))
+            let payload = Payload::Streamed(read, part.range, part.checksum);
+            self.upload_part(upload_id, part.number, payload).await
         };
         let uploads = stream::iter(parts).map(upload).buffered(CONCURRENT_PARTS);
         let uploaded: Vec<_> = uploads.try_collect().await?;
-        let md5s: Option<Vec<_>> = uploaded.iter().map(|(_, md5, _)| *md5).collect();
+        let md5 = |part: &UploadedPart| parse_md5(&part.etag).filter(|_| part.etag_is_md5);
+        let md5s: Option<Vec<_>> = uploaded.iter().map(md5).collect();
         if let Some(md5s) = md5s.filter(|_| version.etag_is_md5 && !version.parts.is_empty())
             && multipart_etag(&md5s).to_string() != version.etag
         {
             return Err(Error::ChecksumMismatch(self.name()));
         }
-        let mut document = Document::new("CompleteMultipartUpload");
-        for (part, _, etag) in &uploaded {
-            document.element("Part", |document| {
-                document.unescaped_text("PartNumber", part.number);
-                document.text("ETag", etag);
-                if let Some(checksum) = part.checksum {
-                    document.text(checksum.algorithm().element(), &checksum.to_base64());
-                }
-            });
-        }
-        Ok(document.finish())
+        Ok(uploaded)
     }
 }
 
 struct PartRange {
-    number: usize,
+    number: u32,
     range: Range<u64>,
     checksum: Option<Checksum>,
 }
@@ -294,7 +242,7 @@ fn part_ranges(version: &ForeignVersion, with_checksums: bool) -> Vec<PartRange>
         false => version.parts.clone(),
     };
     let mut end = 0;
-    let locate = |(part, number): (ForeignPart, usize)| {
+    let locate = |(part, number): (ForeignPart, u32)| {
         end += part.size;
         PartRange {
             number,

@@ -118,7 +118,7 @@ impl RbArgs {
             let client = session.client(&target.alias)?;
             let buckets = match (target.bucket.as_str(), self.force && self.dangerous) {
                 ("", true) => {
-                    let all = buckets::list(&client).await?;
+                    let all = client.list_buckets().await?;
                     all.into_iter()
                         .map(|(name, _)| target.join(&name))
                         .collect()
@@ -145,7 +145,7 @@ impl RbArgs {
                     }
                 }
                 client
-                    .send(&ApiRequest::new(Method::DELETE, &bucket.bucket, ""))
+                    .send_delete(&ApiRequest::new(Method::DELETE, &bucket.bucket, ""))
                     .await?;
                 let record = json!({ "bucket": bucket.to_string() });
                 session

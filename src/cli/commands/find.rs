@@ -241,7 +241,7 @@ async fn search_roots(session: &Session, folder: &Location) -> Result<Vec<Locati
     match folder {
         Location::Remote(remote) if remote.bucket.is_empty() => {
             let client = session.client(&remote.alias)?;
-            let buckets = crate::buckets::list(&client).await?;
+            let buckets = client.list_buckets().await?;
             buckets.iter().map(|(name, _)| folder.join(name)).collect()
         }
         _ => Ok(vec![folder.clone()]),

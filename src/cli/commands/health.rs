@@ -54,8 +54,8 @@ impl ReadyArgs {
                         .output
                         .print(record, format!("The cluster '{alias}' is ready"));
                 }
-                Err(s3_client::Error::Api(api_error)) if api_error.status == 404 => {
-                    return Err(Error::Api(api_error));
+                Err(error) if error.is_not_found() => {
+                    return Err(error.into());
                 }
                 Err(s3_client::Error::Api(_)) => (
                     json!({ "alias": alias, "healthy": false }),

@@ -4,7 +4,6 @@ use clap::Args;
 use serde_json::json;
 use types::Timestamp;
 
-use crate::buckets;
 use crate::commands::{RewindArgs, VersionArgs};
 use crate::error::Error;
 use crate::list::{BucketLister, Depth, EntryKind, ListEntry, ListMode, Listing};
@@ -103,7 +102,7 @@ impl LsArgs {
         if let Location::Remote(remote) = location
             && remote.bucket.is_empty()
         {
-            for (name, modified) in buckets::list(&*session.client(&remote.alias)?).await? {
+            for (name, modified) in session.client(&remote.alias)?.list_buckets().await? {
                 let name = format!("{name}/");
                 if self.recursive {
                     let list = session.list_with_mode(

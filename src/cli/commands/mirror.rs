@@ -79,7 +79,7 @@ async fn list_source_buckets(
 ) -> Result<Option<Vec<String>>, Error> {
     match (source, target) {
         (Location::Remote(server), _) if server.bucket.is_empty() => {
-            let buckets = buckets::list(&*session.client(&server.alias)?).await?;
+            let buckets = session.client(&server.alias)?.list_buckets().await?;
             Ok(Some(buckets.into_iter().map(|(name, _)| name).collect()))
         }
         (Location::Local(_), Location::Remote(server)) if server.bucket.is_empty() => {

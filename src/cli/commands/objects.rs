@@ -191,7 +191,7 @@ impl PipeArgs {
             .copy_options()?
             .new_upload(session, &to, HeaderMap::new())?;
         upload.parts = self.multipart.part_options();
-        upload.run(input, None).await
+        upload.run(input, None).await.map(drop)
     }
 }
 
@@ -262,7 +262,7 @@ impl StatArgs {
         if !target.bucket.is_empty() {
             return stat_bucket(session, &client, target).await;
         }
-        for (name, _) in crate::buckets::list(&client).await? {
+        for (name, _) in client.list_buckets().await? {
             match self.verbose {
                 true => stat_bucket(session, &client, &target.join(&name)).await?,
                 false => print_stat(session, Resource::Folder, &name).await?,

@@ -7,12 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use clap::Args;
-use http::{HeaderValue, Method};
-use s3_client::{ApiRequest, S3Client, now};
+use http::{HeaderMap, HeaderValue};
+use s3_client::{S3Client, now};
 use serde_json::json;
 use types::Timestamp;
 
-use crate::buckets;
 use crate::chunk_stream::RemoteObject;
 use crate::commands::{AgeFilter, parse_rewind};
 use crate::delete::{BatchDeleter, DeleteOutcome};
@@ -180,14 +179,14 @@ impl RmArgs {
                     false => Err(error),
                 }
             }
-            Err(Error::Api(error)) if matches!(error.status, 400 | 403) => {
+            Err(Error::Client(error)) if matches!(error.status(), Some(400 | 403)) => {
                 match self.find_listed(client, target).await {
                     Ok(Some(entry)) => Ok(Some(entry)),
                     // Without an age filter the entry is not needed, and the server decides.
                     Err(_) if self.age.is_unset() && !self.dry_run => {
                         Ok(Some(ListEntry::default()))
                     }
-                    _ => Err(Error::Api(error)),
+                    _ => Err(error.into()),
                 }
             }
             Err(error) => Err(error),
@@ -208,7 +207,7 @@ impl RmArgs {
                      --dangerous"
                 )));
             }
-            for (bucket, _) in buckets::list(&client).await? {
+            for (bucket, _) in client.list_buckets().await? {
                 self.remove_all(session, &client, &target.join(&bucket), failed)
                     .await?;
             }
@@ -233,18 +232,15 @@ impl RmArgs {
         if self.dry_run {
             return print_dry_run(session, target, version, entry.modified);
         }
-        let mut request = ApiRequest::new(Method::DELETE, &target.bucket, &target.key);
-        if let Some(version) = version {
-            request = request.query("versionId", version);
+        let mut headers = HeaderMap::new();
+        if self.bypass {
+            headers.insert(
+                "x-amz-bypass-governance-retention",
+                HeaderValue::from_static("true"),
+            );
         }
-        let response = client.send(&request.bypass_governance(self.bypass)).await?;
-        let created_marker = version.is_none() && response.header("x-amz-delete-marker") == "true";
-        print_removed(
-            session,
-            target,
-            version,
-            created_marker.then(|| response.header("x-amz-version-id")),
-        )
+        let deleted = target.on(&client).delete_object(version, &headers).await?;
+        print_removed(session, target, version, deleted.marker_id.as_deref())
     }
 
     /// Removes the selected versions or uploads of a key and, with `--recursive`, of all keys under
@@ -295,21 +291,12 @@ impl RmArgs {
                     entry.modified,
                 )?;
             } else if mode == ListMode::Uploads {
-                client
-                    .send(
-                        &ApiRequest::new(Method::DELETE, &target.bucket, &key)
-                            .query("uploadId", entry.upload_id()),
-                    )
-                    .await?;
-                print_removed(
-                    session,
-                    &RemotePath {
-                        key,
-                        ..target.clone()
-                    },
-                    None,
-                    None,
-                )?;
+                let object = RemotePath {
+                    key,
+                    ..target.clone()
+                };
+                object.on(client).abort_upload(entry.upload_id()).await?;
+                print_removed(session, &object, None, None)?;
             } else {
                 let outcomes = deleter.add(key, version).await?;
                 self.print_outcomes(session, outcomes, failed)?;
@@ -358,9 +345,9 @@ async fn purge(session: &Session, target: &RemotePath) -> Result<(), Error> {
             "`{target}` has no key: use `rb --force` to remove a bucket"
         )));
     }
-    let request = ApiRequest::new(Method::DELETE, &target.bucket, &target.key);
-    let request = request.header("x-minio-force-delete", HeaderValue::from_static("true"));
-    session.client(&target.alias)?.send(&request).await?;
+    let (client, mut headers) = (session.client(&target.alias)?, HeaderMap::new());
+    headers.insert("x-minio-force-delete", HeaderValue::from_static("true"));
+    target.on(&client).delete_object(None, &headers).await?;
     print_removed(session, target, None, None)
 }
 
@@ -440,12 +427,8 @@ pub(crate) async fn empty_bucket(client: &Arc<S3Client>, bucket: &RemotePath) ->
         Depth::Recursive,
     );
     while let Some(upload) = uploads.next().await? {
-        client
-            .send(
-                &ApiRequest::new(Method::DELETE, &bucket.bucket, &upload.name)
-                    .query("uploadId", upload.upload_id()),
-            )
-            .await?;
+        let object = bucket.join(&upload.name);
+        object.on(client).abort_upload(upload.upload_id()).await?;
     }
     Ok(())
 }

@@ -92,7 +92,7 @@ impl SelectionArgs {
                 _ => return Ok(()),
             };
             match apply(&selected).await {
-                Err(error @ Error::Api(_)) => {
+                Err(error @ Error::Client(s3_client::Error::Api(_))) => {
                     session.output.print_error(&session.program, &error);
                     failed += 1;
                     Ok(())
