@@ -68,9 +68,8 @@ impl Error {
 
     /// Returns a suggested remedy, if one is known.
     fn hint(&self) -> Option<&'static str> {
-        let is_locked = matches!(self, Self::Client(ClientError::Api(error)) if error.message.contains("object lock"));
         Some(match self.code() {
-            "AccessDenied" if is_locked => {
+            _ if matches!(self, Self::Client(error) if error.is_object_locked()) => {
                 "Use `retention info` and `legalhold info` to see what protects the version"
             }
             "InvalidAccessKeyId" | "SignatureDoesNotMatch" => {

@@ -45,7 +45,10 @@ impl Link {
         let mut result = remote
             .delete_version(&replica, &bypass_headers(false))
             .await;
-        if result.as_ref().is_err_and(is_locked) {
+        if result
+            .as_ref()
+            .is_err_and(s3_client::Error::is_object_locked)
+        {
             let may_bypass = self.catch_up_lock(key, &replica, deletion).await?;
             result = remote
                 .delete_version(&replica, &bypass_headers(may_bypass))
@@ -53,7 +56,7 @@ impl Link {
         }
         match result {
             // A retry would block the later changes of the key for as long as the lock lasts.
-            Err(error) if is_locked(&error) => Err(Failure::Rejected(error.to_string())),
+            Err(error) if error.is_object_locked() => Err(Failure::Rejected(error.to_string())),
             result => Ok(result?),
         }
     }
@@ -95,12 +98,4 @@ impl Link {
         }
         Ok(stored.attributes.lock.retention.map(|it| it.until) <= until)
     }
-}
-
-/// Returns whether Sarsen or MinIO refused a deletion because of Object Lock.
-fn is_locked(error: &s3_client::Error) -> bool {
-    let s3_client::Error::Api(error) = error else {
-        return false;
-    };
-    error.message.contains("object lock") || error.message.contains("WORM")
 }

@@ -1,6 +1,10 @@
 //! Maps store and cluster state errors to S3 errors.
 
+use http::HeaderName;
 use s3_types::{ErrorCode, S3Error};
+
+/// Distinguishes errors to which S3 gives the same code.
+const ERROR_REASON: HeaderName = HeaderName::from_static("x-sarsen-error-reason");
 
 /// Converts a store error to an S3 error, and logs server-side failures.
 pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
@@ -14,7 +18,8 @@ pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
         Error::VersionConflict => ErrorCode::VersionConflict,
         Error::ObjectLocked => {
             let message = "Access Denied because object protected by object lock.";
-            return S3Error::new(ErrorCode::AccessDenied, message);
+            return S3Error::new(ErrorCode::AccessDenied, message)
+                .with_header(ERROR_REASON, "object-locked");
         }
         Error::Full => ErrorCode::XMinioStorageFull,
         Error::BodyLength { .. } => ErrorCode::IncompleteBody,

@@ -41,6 +41,8 @@ pub struct ApiError {
     pub code: String,
     /// The server's explanation.
     pub message: String,
+    /// The value of the `x-sarsen-error-reason` header, or `""`.
+    pub reason: String,
     /// The region that the request should have been signed for.
     pub region: Option<String>,
 }
@@ -81,6 +83,20 @@ impl Error {
         }
     }
 
+    /// Returns whether Object Lock refused a deletion or a change.
+    pub fn is_object_locked(&self) -> bool {
+        let Self::Api(error) = self else {
+            return false;
+        };
+        match error.reason.as_str() {
+            // AWS, MinIO and the entries of DeleteObjects give no reason.
+            "" => ["protected by object lock", "WORM protected"]
+                .iter()
+                .any(|wording| error.message.contains(wording)),
+            reason => reason == "object-locked",
+        }
+    }
+
     /// Returns whether the resource does not exist.
     pub fn is_not_found(&self) -> bool {
         self.status() == Some(404)
@@ -105,6 +121,24 @@ mod tests {
             code: code.to_owned(),
             ..ApiError::default()
         }))
+    }
+
+    #[test]
+    fn object_lock_is_recognized_by_reason_before_wording() {
+        for (reason, message, is_locked) in [
+            ("object-locked", "Denied", true),
+            ("other", "object protected by object lock", false),
+            ("", "object protected by object lock", true),
+            ("", "Object is WORM protected", true),
+            ("", "Access Denied", false),
+        ] {
+            let error = Error::Api(Box::new(ApiError {
+                reason: reason.to_owned(),
+                message: message.to_owned(),
+                ..ApiError::default()
+            }));
+            assert_eq!(error.is_object_locked(), is_locked, "{reason} {message}");
+        }
     }
 
     #[test]

@@ -158,6 +158,7 @@ impl ApiResponse {
         let mut api_error = ApiError {
             resource: resource.to_owned(),
             status: self.status.as_u16(),
+            reason: self.header("x-sarsen-error-reason").to_owned(),
             region: region.map(str::to_owned),
             ..ApiError::default()
         };

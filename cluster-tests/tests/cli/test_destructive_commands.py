@@ -4,6 +4,9 @@ import os
 import select
 import stat
 
+import pytest
+from botocore.exceptions import ClientError
+
 from harness import MIB, PASSWORD, USER, Server, assert_equal, read_tree, wait_until
 from harness.cli import client
 from harness.iam import admin
@@ -170,3 +173,14 @@ def test_unreadable_standard_input_is_reported(server):
     mc = client(server)
     for command in ("rm --force --stdin", "admin config import mycluster1"):
         mc.assert_fails("failed to read standard input", *command.split(), stdin=b"\xff\n")
+
+
+def test_refusal_by_object_lock_has_a_reason(server):
+    mc, s3, bucket = client(server), server.client(), f"{server.bucket()}-locked"
+    mc("mb", "--with-lock", f"mycluster1/{bucket}")
+    version = s3.put_object(Bucket=bucket, Key="k", Body=b"")["VersionId"]
+    mc("legalhold", "set", f"mycluster1/{bucket}/k")
+    with pytest.raises(ClientError) as refused:
+        s3.delete_object(Bucket=bucket, Key="k", VersionId=version)
+    assert refused.value.response["ResponseMetadata"]["HTTPHeaders"]["x-sarsen-error-reason"] == "object-locked"
+    mc.assert_fails("legalhold info", "rm", "--version-id", version, f"mycluster1/{bucket}/k")
