@@ -148,7 +148,7 @@ impl ChunkStream {
     fn from_stdin_with(read_chunk: fn(StdinLock<'static>, u64) -> io::Result<Vec<u8>>) -> Self {
         let chunks = stream::try_unfold(0, move |number| async move {
             let read = spawn_blocking(move || read_chunk(stdin().lock(), number));
-            let read = read.await.map_err(io::Error::other).flatten();
+            let read = read.await?;
             let bytes = read.map_err(Error::file(Path::new("-")))?;
             Ok((!bytes.is_empty()).then_some((Bytes::from(bytes), number + 1)))
         });
@@ -180,7 +180,7 @@ where
     let concurrency = usize::try_from(READ_AHEAD_LEN / chunk).unwrap_or(1).max(1);
     let reading = stream::iter(chunks).map(move |range| {
         let reading = spawn(read(range));
-        async move { reading.await.map_err(io::Error::other)? }
+        async move { reading.await? }
     });
     reading.buffered(concurrency).boxed()
 }

@@ -142,7 +142,7 @@ impl CopyQueue {
             .concurrency
             .map_or(DEFAULT_CONCURRENCY, NonZeroUsize::get);
         while self.running.len() >= concurrency {
-            self.running.join_next().await;
+            self.join_next().await;
         }
         let copier = Arc::clone(&self.copier);
         let len = match &from {
@@ -154,10 +154,20 @@ impl CopyQueue {
         copier.progress.inc_length(len);
         self.running.spawn(async move {
             if let Err(error) = copier.copy(from, &to, len).await {
-                copier.transfer_failed.store(true, Relaxed);
-                copier.report_failure(&error);
+                copier.report_failed_copy(&error);
             }
         });
+    }
+
+    /// Waits for one copy, and counts a panic as its failure. Returns `false` if none is running.
+    async fn join_next(&mut self) -> bool {
+        let Some(joined) = self.running.join_next().await else {
+            return false;
+        };
+        if let Err(error) = joined {
+            self.copier.report_failed_copy(&error.into());
+        }
+        true
     }
 
     /// Prints and counts the error of an entry that cannot be copied.
@@ -175,7 +185,7 @@ impl CopyQueue {
 
     /// Waits for the running copies. Returns whether all copies since the last call succeeded.
     pub(crate) async fn drain(&mut self) -> bool {
-        while self.running.join_next().await.is_some() {}
+        while self.join_next().await {}
         !self.copier.transfer_failed.swap(false, Relaxed)
     }
 
@@ -229,6 +239,11 @@ fn progress_style() -> ProgressStyle {
 }
 
 impl Copier {
+    fn report_failed_copy(&self, error: &Error) {
+        self.transfer_failed.store(true, Relaxed);
+        self.report_failure(error);
+    }
+
     fn report_failure(&self, error: &Error) {
         self.failed.fetch_add(1, Relaxed);
         let session = &self.session;

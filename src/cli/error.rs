@@ -26,6 +26,9 @@ pub(crate) enum Error {
     /// A command cannot use the response to a successful request.
     #[error("`{0}`: invalid response from the server")]
     InvalidResponse(String),
+    /// A background task panicked or was cancelled.
+    #[error("internal error: {0}")]
+    Task(#[from] tokio::task::JoinError),
     /// This many operations failed. Each error has already been printed.
     #[error("{0} operations failed")]
     PartialFailure(usize),

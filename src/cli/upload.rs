@@ -175,7 +175,7 @@ impl Upload {
             if in_flight.len() == concurrency
                 && let Some(part) = in_flight.next().await
             {
-                parts.push(part.map_err(std::io::Error::other)??);
+                parts.push(part??);
             }
             let (upload, upload_id, existing) = (
                 self.clone(),
@@ -189,7 +189,7 @@ impl Upload {
             }));
         }
         while let Some(part) = in_flight.next().await {
-            parts.push(part.map_err(std::io::Error::other)??);
+            parts.push(part??);
         }
         Ok(parts)
     }
