@@ -170,6 +170,15 @@ impl fmt::Display for Location {
     }
 }
 
+/// Returns whether a target that names no known alias has the form of a remote path: a URL, or
+/// `NAME/MORE` where `NAME` is not a directory. With `may_be_server`, `NAME` alone counts too.
+pub(crate) fn looks_remote(text: &str, may_be_server: bool, is_dir: impl Fn(&str) -> bool) -> bool {
+    let (first, rest) = text.split_once('/').unwrap_or((text, ""));
+    let is_url = first.ends_with(':') && rest.starts_with('/');
+    let is_local = matches!(first, "" | "." | "..") || is_dir(first);
+    is_url || !is_local && (may_be_server || !rest.is_empty())
+}
+
 /// Returns the last component of a path, ignoring trailing slashes.
 pub(crate) fn base_name(path: &str) -> &str {
     let path = path.trim_end_matches('/');
@@ -217,6 +226,20 @@ mod tests {
         }
         for text in ["/play/b", "./play/b", "player/b", "Play", ".", "../x"] {
             assert_eq!(parse(text), Location::Local(PathBuf::from(text)), "{text}");
+        }
+    }
+
+    #[test]
+    fn target_below_an_unknown_name_looks_remote() {
+        let is_dir = |name: &str| matches!(name, "dir" | "s3:");
+        for text in ["typo/b", "typo/b/", "s3://b/", "https://host/b"] {
+            assert!(looks_remote(text, false, is_dir), "{text}");
+        }
+        for text in ["./new/b", "../new/b", "/new/b", "dir/new/b", "dir", "."] {
+            assert!(!looks_remote(text, true, is_dir), "{text}");
+        }
+        for text in ["new", "new/"] {
+            assert!(!looks_remote(text, false, is_dir) && looks_remote(text, true, is_dir));
         }
     }
 

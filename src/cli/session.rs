@@ -12,7 +12,7 @@ use crate::chunk_stream::RemoteObject;
 use crate::config::{Alias, Config};
 use crate::error::Error;
 use crate::list::{BucketLister, Depth, DirWalker, EntryKind, ListEntry, ListMode, Listing};
-use crate::location::{Location, RemotePath, base_name, path_to_str};
+use crate::location::{Location, RemotePath, base_name, looks_remote, path_to_str};
 use crate::output::Output;
 
 /// The context of one client invocation.
@@ -38,6 +38,24 @@ impl Session {
     /// Parses a local or remote path.
     pub(crate) fn parse_location(&self, text: &str) -> Location {
         Location::parse(text, |name| self.config.alias(name).is_some())
+    }
+
+    /// Parses the target of a copy. Rejects a local path that [`looks_remote`], so that a missing
+    /// alias does not turn an upload into a local copy.
+    pub(crate) fn parse_target(&self, text: &str, may_be_server: bool) -> Result<Location, Error> {
+        let target = self.parse_location(text);
+        let is_dir = |name: &str| Path::new(name).is_dir();
+        if matches!(target, Location::Remote(_)) || !looks_remote(text, may_be_server, is_dir) {
+            return Ok(target);
+        }
+        let name = text.split('/').next().unwrap_or_default();
+        Err(Error::Usage(match name.ends_with(':') {
+            true => format!("`{text}` is a URL: use ALIAS/BUCKET/KEY, and see `alias list`"),
+            false => format!(
+                "unknown alias `{name}`: add it with `alias set {name} URL KEY SECRET`, or write \
+                 `./{text}` for a new local directory"
+            ),
+        }))
     }
 
     /// Parses a path that is certainly local, because it starts with `/`, `.` or an existing

@@ -707,7 +707,7 @@ def copy_commands_apply_mc_flags(server):
         "mode and modification time of the downloaded file",
     )
     assert_equal(read_tree(mc.home / "back"), {"f": data}, "downloaded content")
-    assert_equal(mc("mirror", "--exclude-bucket", "*", ALIAS, "none"), "", "excluded buckets")
+    assert_equal(mc("mirror", "--exclude-bucket", "*", ALIAS, "./none"), "", "excluded buckets")
 
 
 def restart(server):

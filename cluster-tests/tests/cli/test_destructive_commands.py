@@ -184,3 +184,17 @@ def test_refusal_by_object_lock_has_a_reason(server):
         s3.delete_object(Bucket=bucket, Key="k", VersionId=version)
     assert refused.value.response["ResponseMetadata"]["HTTPHeaders"]["x-sarsen-error-reason"] == "object-locked"
     mc.assert_fails("legalhold info", "rm", "--version-id", version, f"mycluster1/{bucket}/k")
+
+
+def test_undefined_alias_makes_no_local_copy(server):
+    mc, remote, _ = bucket_with(server, {"k": b"data"})
+    write(mc, {"all/bucket/f": b"f"})
+    for command in ("cp all/bucket/f ", "mv all/bucket/f ", f"mirror {remote} ", "pipe ", "od if=all/bucket/f of="):
+        mc.assert_fails("unknown alias `typo`", *f"{command}typo/b/k".split())
+        mc.assert_fails("is a URL", *f"{command}s3://b/k".split())
+    for source in ("all", "mycluster1"):
+        mc.assert_fails("unknown alias `typo`", "mirror", source, "typo")
+    assert not (mc.home / "typo").exists()
+    for target in ("new/", "./other/deep/", "all/deep/"):
+        mc("cp", f"{remote}/k", target)
+        assert read_tree(mc.home / target) == {"k": b"data"}

@@ -214,7 +214,7 @@ impl CpArgs {
             return Err(Error::Usage(message.to_owned()));
         }
         let target = self.paths.pop().unwrap_or_default();
-        let target = session.parse_location(&target);
+        let target = session.parse_target(&target, false)?;
         let lock_headers = self.lock.headers();
         if let Location::Remote(remote) = &target {
             remote.require_bucket()?;

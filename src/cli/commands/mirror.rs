@@ -7,6 +7,7 @@ use http::Method;
 use s3_client::{ApiRequest, now};
 use serde_json::json;
 use tokio::time::sleep;
+use types::BucketName;
 
 use crate::buckets;
 use crate::commands::cp::TransferArgs;
@@ -100,11 +101,27 @@ async fn list_source_buckets(
     }
 }
 
+/// Returns whether `source` could be mirrored to a whole server.
+fn may_hold_buckets(source: &Location) -> bool {
+    let is_bucket = |entry: std::fs::DirEntry| {
+        let name = entry.file_name();
+        entry.path().is_dir() && BucketName::parse(&name.to_string_lossy()).is_ok()
+    };
+    match source {
+        Location::Remote(remote) => remote.bucket.is_empty(),
+        Location::Local(path) => path
+            .read_dir()
+            .is_ok_and(|entries| entries.flatten().all(is_bucket)),
+    }
+}
+
 impl MirrorArgs {
     pub(crate) async fn run(mut self, session: &Arc<Session>) -> Result<(), Error> {
         self.overwrite |= self.watch;
+        let source = session.parse_location(&self.source);
+        let target = session.parse_target(&self.target, may_hold_buckets(&source))?;
         loop {
-            let result = self.sync_once(session).await;
+            let result = self.sync_once(session, &source, &target).await;
             if !self.watch {
                 return result;
             }
@@ -115,13 +132,14 @@ impl MirrorArgs {
         }
     }
 
-    async fn sync_once(&self, session: &Arc<Session>) -> Result<(), Error> {
-        let (source, target) = (
-            session.parse_location(&self.source),
-            session.parse_location(&self.target),
-        );
+    async fn sync_once(
+        &self,
+        session: &Arc<Session>,
+        source: &Location,
+        target: &Location,
+    ) -> Result<(), Error> {
         if self.remove
-            && (session.is_ancestor(&source, &target)? || session.is_ancestor(&target, &source)?)
+            && (session.is_ancestor(source, target)? || session.is_ancestor(target, source)?)
         {
             return Err(Error::Usage(format!(
                 "`{source}` and `{target}` overlap: omit --remove"
@@ -132,7 +150,7 @@ impl MirrorArgs {
             ..self.transfer.copy_options()?
         };
         let mut copies = CopyQueue::new(session, options);
-        match list_source_buckets(session, &source, &target).await? {
+        match list_source_buckets(session, source, target).await? {
             Some(names) => {
                 for name in names {
                     if self
@@ -152,7 +170,7 @@ impl MirrorArgs {
                 }
             }
             None => {
-                self.sync_folder(session, &mut copies, &source, &target)
+                self.sync_folder(session, &mut copies, source, target)
                     .await?
             }
         }

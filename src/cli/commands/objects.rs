@@ -168,9 +168,11 @@ impl PipeArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let progress = ProgressBar::hidden();
         let input = ChunkStream::from_stdin().with_progress(progress.clone());
-        match session.parse_local(&self.path) {
-            Some(path) => save_to_file(input, &path, &FileAttrs::default(), false).await?,
-            None => self.upload(session, input).await?,
+        match session.parse_target(&self.path, false)? {
+            Location::Local(path) => {
+                save_to_file(input, &path, &FileAttrs::default(), false).await?
+            }
+            Location::Remote(_) => self.upload(session, input).await?,
         }
         let (len, target) = (progress.position(), &self.path);
         session.output.print(

@@ -55,7 +55,7 @@ impl OdArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let operands = Operands::parse(&self.operands)?;
         let source = session.parse_location(operands.source);
-        let target = session.parse_location(operands.target);
+        let target = session.parse_target(operands.target, false)?;
         if target.ends_with_slash() {
             return Err(Error::Usage(format!(
                 "`{target}` is a folder: name a file or object"
