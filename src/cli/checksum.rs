@@ -18,6 +18,32 @@ pub(crate) fn compute_checksum(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Ch
     hasher.finish()
 }
 
+/// Returns the ETag in an object's headers if it is the MD5 of the content.
+fn md5_etag(headers: &HeaderMap) -> Option<String> {
+    let etag = headers.get("etag")?.to_str().ok()?.trim_matches('"');
+    let encrypted = headers
+        .keys()
+        .any(|name| name.as_str().starts_with("x-amz-server-side-encryption"));
+    let is_md5 = etag.len() == 32 && etag.bytes().all(|byte| byte.is_ascii_hexdigit());
+    (is_md5 && !encrypted).then(|| etag.to_ascii_lowercase())
+}
+
+/// Returns whether two objects have equal content, or `None` if their headers do not show it.
+pub(crate) fn compare_checksums(first: &HeaderMap, second: &HeaderMap) -> Option<bool> {
+    if let (Some(first), Some(second)) = (md5_etag(first), md5_etag(second)) {
+        return Some(first == second);
+    }
+    ChecksumAlgorithm::ALL.into_iter().find_map(|algorithm| {
+        let values = [
+            first.get(algorithm.header())?,
+            second.get(algorithm.header())?,
+        ];
+        // A composite checksum also depends on the part sizes.
+        let is_composite = values.iter().any(|value| value.as_bytes().contains(&b'-'));
+        Some(values[0] == values[1]).filter(|is_equal| *is_equal || !is_composite)
+    })
+}
+
 enum Hasher {
     Checksum(Box<Checksummer>),
     Md5(Md5),
@@ -61,14 +87,7 @@ impl ChecksumVerifier {
             let value = text(algorithm.header())?;
             Some((value, Some(algorithm)))
         });
-        let from_etag = || {
-            let etag = text("etag")?.trim_matches('"').to_owned();
-            let encrypted = headers
-                .keys()
-                .any(|name| name.as_str().starts_with("x-amz-server-side-encryption"));
-            let is_md5 = etag.len() == 32 && etag.bytes().all(|byte| byte.is_ascii_hexdigit());
-            (is_md5 && !encrypted).then_some((etag.to_ascii_lowercase(), None))
-        };
+        let from_etag = || Some((md5_etag(headers)?, None));
         let (expected, algorithm) = from_checksum.or_else(from_etag)?;
         Some(Self {
             expected,
@@ -204,5 +223,29 @@ mod tests {
             verifier_for(&[("etag", md5), ("x-amz-server-side-encryption", "aws:kms")]).is_none()
         );
         assert!(verifier_for(&[]).is_none());
+    }
+
+    #[test]
+    fn only_digests_of_the_whole_content_prove_a_difference() {
+        let md5_a = ("etag", "0cc175b9c0f1b6a831c399e269772661");
+        let md5_b = ("etag", "92eb5ffee6ae2fec3ad71c777531578f");
+        let kms = ("x-amz-server-side-encryption", "aws:kms");
+        let crc = |value| ("x-amz-checksum-crc32", value);
+        let to_map = |pairs: Vec<(&str, &str)>| -> HeaderMap {
+            let pairs = pairs.into_iter();
+            pairs
+                .map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()))
+                .collect()
+        };
+        for (first, second, expected) in [
+            (vec![md5_a], vec![md5_b], Some(false)),
+            (vec![md5_a], vec![md5_b, kms], None),
+            (vec![md5_a], vec![("etag", "x-2")], None),
+            (vec![md5_a, crc("A")], vec![kms, crc("A")], Some(true)),
+            (vec![crc("A")], vec![crc("B")], Some(false)),
+            (vec![crc("A-2")], vec![crc("B-2")], None),
+        ] {
+            assert_eq!(compare_checksums(&to_map(first), &to_map(second)), expected);
+        }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use http::{HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method};
 use indicatif::ProgressBar;
 use s3_client::{ApiRequest, ApiResponse, S3Client};
 use tokio::task::{spawn, spawn_blocking};
@@ -259,6 +259,12 @@ impl RemoteObject {
             Some(_) => Ok(self),
             None => Self::stat(self.client, self.remote, self.version).await,
         }
+    }
+
+    /// Returns the headers of the HeadObject response, which is fetched unless it is present.
+    pub(crate) async fn headers(&self) -> Result<HeaderMap, Error> {
+        let head = self.clone().with_metadata().await?.head;
+        Ok(head.map(|head| head.headers.clone()).unwrap_or_default())
     }
 
     fn request(&self, method: Method) -> ApiRequest {

@@ -8,6 +8,7 @@ mod bucket_access;
 mod buckets;
 mod cors;
 mod cp;
+mod diff;
 mod encrypt;
 mod event;
 mod find;
@@ -141,7 +142,7 @@ pub(crate) enum Command {
     /// Migrate a MinIO deployment to Sarsen: users, bucket settings and all versions.
     Migrate(migrate::MigrateArgs),
     /// List the differences between two folders.
-    Diff(mirror::DiffArgs),
+    Diff(diff::DiffArgs),
     /// Remove objects.
     #[command(alias = "remove")]
     Rm(rm::RmArgs),

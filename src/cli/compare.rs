@@ -1,7 +1,12 @@
 //! Comparison of listings, and wildcard matching.
 
+use futures_util::stream::{Stream, try_unfold};
+
 use crate::error::Error;
 use crate::list::{ListEntry, Listing};
+
+/// The entries of one name in two listings.
+pub(crate) type EntryPair = (Option<ListEntry>, Option<ListEntry>);
 
 /// Joins two sorted listings by entry name.
 pub(crate) struct MergedListing {
@@ -25,8 +30,16 @@ impl MergedListing {
         }
     }
 
+    /// Yields the entries of each name. At least one of the two is present.
+    pub(crate) fn into_stream(self) -> impl Stream<Item = Result<EntryPair, Error>> {
+        try_unfold(self, |mut merged| async move {
+            let pair = merged.next().await?;
+            Ok((pair != (None, None)).then_some((pair, merged)))
+        })
+    }
+
     /// Returns each listing's entry for the next name, or `(None, None)` once both are exhausted.
-    pub(crate) async fn next(&mut self) -> Result<(Option<ListEntry>, Option<ListEntry>), Error> {
+    async fn next(&mut self) -> Result<EntryPair, Error> {
         if !self.started {
             self.started = true;
             self.advance_second().await?;
@@ -65,16 +78,6 @@ impl MergedListing {
     }
 }
 
-/// Returns whether the contents may differ: the sizes differ, or the source is newer and the ETags
-/// do not prove equality.
-pub(crate) fn differs(source: &ListEntry, target: &ListEntry) -> bool {
-    if source.size != target.size {
-        return true;
-    }
-    let same_etag = !source.etag.is_empty() && source.etag == target.etag;
-    !same_etag && source.modified > target.modified
-}
-
 /// Matches all of `text` against a pattern in which `*` is any sequence and `?` is one character.
 pub(crate) fn glob_matches(pattern: &str, text: &str) -> bool {
     let (pattern, text): (Vec<char>, Vec<char>) =
@@ -111,8 +114,6 @@ pub(crate) fn glob_matches(pattern: &str, text: &str) -> bool {
 mod tests {
     use std::fs;
 
-    use types::Timestamp;
-
     use super::*;
     use crate::list::{Depth, DirWalker};
 
@@ -145,20 +146,6 @@ mod tests {
         let mut first_only = MergedListing::new(list("3", &["a"]), None);
         assert!(first_only.next().await.unwrap().0.is_some());
         assert!(first_only.next().await.unwrap().0.is_none());
-    }
-
-    #[test]
-    fn differs_when_source_is_newer_or_size_changed() {
-        let entry = |size, seconds: u64, etag: &str| ListEntry {
-            size,
-            modified: Timestamp::from_millis(seconds * 1000),
-            etag: etag.to_owned(),
-            ..ListEntry::default()
-        };
-        assert!(differs(&entry(1, 0, ""), &entry(2, 5, "")));
-        assert!(differs(&entry(1, 9, ""), &entry(1, 5, "x")));
-        assert!(!differs(&entry(1, 9, "x"), &entry(1, 5, "x")));
-        assert!(!differs(&entry(1, 5, ""), &entry(1, 5, "x")));
     }
 
     #[test]

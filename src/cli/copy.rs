@@ -23,8 +23,10 @@ use crate::error::Error;
 use crate::file_attrs::{self, FileAttrs};
 use crate::list::ListEntry;
 use crate::location::{Location, RemotePath, path_to_str};
+use crate::match_cache::{ContentId, MatchCache};
 use crate::move_source::MoveSource;
-use crate::output::format_size;
+use crate::object_attrs::preserving_headers;
+use crate::output::{Output, format_size};
 use crate::resume::ResumeFile;
 use crate::save::save_to_file;
 use crate::session::{Resource, Session};
@@ -53,6 +55,10 @@ pub(crate) struct CopyOptions {
     pub(crate) is_source_in_zip: bool,
     /// Whether file mode, owner and timestamps are preserved.
     pub(crate) preserve_attrs: bool,
+    /// Whether copies of objects keep their retention, legal hold and storage class.
+    pub(crate) preserve_lock_and_class: bool,
+    /// Records that each copy matches its source.
+    pub(crate) matches: Option<Arc<MatchCache>>,
     /// Whether each object must be written with a single request.
     pub(crate) disable_multipart: bool,
     pub(crate) parts: PartOptions,
@@ -175,6 +181,16 @@ impl CopyQueue {
         self.copier.report_failure(error);
     }
 
+    /// Like [`Self::report_failure`], and makes the next [`Self::drain`] return `false`.
+    pub(crate) fn report_failed_copy(&self, error: &Error) {
+        self.copier.report_failed_copy(error);
+    }
+
+    /// Prints a result without disturbing the progress bar.
+    pub(crate) fn print(&self, record: Value, line: String) -> Result<(), Error> {
+        self.copier.print(record, line)
+    }
+
     /// Returns the number and total size of the copies started so far.
     pub(crate) fn totals(&self) -> (usize, u64) {
         (
@@ -239,6 +255,11 @@ fn progress_style() -> ProgressStyle {
 }
 
 impl Copier {
+    fn print(&self, record: Value, line: String) -> Result<(), Error> {
+        self.progress
+            .suspend(|| self.session.output.print(record, line))
+    }
+
     fn report_failed_copy(&self, error: &Error) {
         self.transfer_failed.store(true, Relaxed);
         self.report_failure(error);
@@ -276,7 +297,15 @@ impl Copier {
             Resource::Object(object) => Location::Remote(object.remote.clone()),
             Resource::Folder => return Ok(()),
         };
-        self.transfer(&from, to).await?;
+        let source_id = ContentId::of(&from);
+        let stored = self.transfer(&from, to).await?;
+        let target_id = match to {
+            Location::Local(path) => ContentId::of_file(path),
+            Location::Remote(_) => stored.and_then(|stored| ContentId::of_etag(&stored.etag)),
+        };
+        if let Some(ids) = source_id.zip(target_id) {
+            self.record_match(&source, ids).await;
+        }
         if let Some(move_source) = move_source {
             move_source.remove().await?;
         }
@@ -287,12 +316,27 @@ impl Copier {
             Location::Remote(remote) => remote.to_string(),
         };
         let record = copy_record(&from, to, len, (count, total));
-        match self.session.output.shows_progress() || self.options.summary {
-            true => Ok(()),
-            false => self
-                .session
-                .output
-                .print(record, format!("`{source}` -> `{to}`")),
+        let is_listed = !self.session.output.shows_progress() && !self.options.summary;
+        match is_listed || self.options.remove_source {
+            true => self.print(record, format!("`{source}` -> `{to}`")),
+            false => Ok(()),
+        }
+    }
+
+    /// Records that a copy matches its source, unless the source has changed since it had `before`.
+    async fn record_match(&self, source: &Location, (before, copy): (ContentId, ContentId)) {
+        let Some(matches) = self.options.matches.as_ref().filter(|_| before != copy) else {
+            return;
+        };
+        let current = self.session.stat(source, None).await.ok();
+        match current.as_ref().and_then(ContentId::of) {
+            Some(current) if current == before => matches.insert(&before, &copy),
+            Some(_) => {
+                let message = format!("`{source}` changed during its copy: mirror it again.");
+                self.progress
+                    .suspend(|| Output::print_warning(&self.session.program, &message));
+            }
+            None => {}
         }
     }
 
@@ -391,6 +435,7 @@ impl Copier {
     ) -> Result<Stored, Error> {
         let is_server_side = object.remote.alias == remote.alias && !self.options.is_source_in_zip;
         let no_overrides = self.options.headers.is_empty()
+            && !self.options.preserve_lock_and_class
             && self.options.tags.is_none()
             && self.options.algorithm.is_none();
         if is_server_side {
@@ -404,6 +449,9 @@ impl Copier {
         let mut headers = head
             .map(|head| metadata_headers(&head.headers))
             .unwrap_or_default();
+        if self.options.preserve_lock_and_class {
+            headers.extend(preserving_headers(&object).await?);
+        }
         let has_tags =
             head.is_some_and(|head| !matches!(head.header("x-amz-tagging-count"), "" | "0"));
         if has_tags && self.options.tags.is_none() {
@@ -511,4 +559,42 @@ async fn copy_in_parts(
 
 fn part_len(len: u64) -> u64 {
     COPY_PART_LEN.max(len.div_ceil(10_000))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Config;
+
+    #[tokio::test]
+    async fn copy_that_panics_fails_the_command() {
+        let session = Arc::new(Session {
+            program: String::new(),
+            output: Output {
+                json: false,
+                quiet: true,
+                no_color: true,
+                ignore_broken_pipe: false,
+            },
+            config: Config::read("/nowhere".into(), &Default::default()).unwrap(),
+            verification: s3_client::TlsVerification::Disabled,
+            transport: Default::default(),
+            clients: Default::default(),
+        });
+        let options = CopyOptions {
+            concurrency: Some(NonZeroUsize::MIN),
+            ..CopyOptions::default()
+        };
+        let mut copies = CopyQueue::new(&session, options);
+        copies.running.spawn(async { panic!("joined by add") });
+        copies
+            .add(Resource::Folder, Location::Local("x".into()))
+            .await;
+        copies.running.spawn(async { panic!("joined by drain") });
+        assert!(!copies.drain().await);
+        assert!(matches!(
+            copies.finish().await,
+            Err(Error::PartialFailure(2))
+        ));
+    }
 }

@@ -102,7 +102,7 @@ async fn remove_object(object: RemoteObject, may_be_target: bool) -> Result<(), 
         entry,
         ..
     } = object;
-    // MinIO ignores `If-Match` on a deletion.
+    // Not every server honours `If-Match` on a deletion.
     let current = match RemoteObject::stat(client.clone(), remote.clone(), None).await {
         Err(error) if error.is_not_found() && !may_be_target => None,
         current => Some(current?.entry),

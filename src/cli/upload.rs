@@ -104,7 +104,7 @@ impl Upload {
         let _ = self.key().abort_upload(upload_id).await;
     }
 
-    async fn put(&self, bytes: Bytes) -> Result<Stored, Error> {
+    pub(crate) async fn put(&self, bytes: Bytes) -> Result<Stored, Error> {
         let checksum = compute_checksum(self.algorithm, &bytes);
         let payload = Payload::Buffered(bytes, checksum, self.progress.clone());
         Ok(self.key().put_object(None, &self.headers, payload).await?)

@@ -36,7 +36,7 @@ impl RemoteKey<'_> {
 
     /// Finds the outcome for a version of this key in a `DeleteResult`.
     fn find_outcome(self, result: &Element, id: Option<&str>) -> Result<Deleted, Error> {
-        // MinIO omits the ID `null`, and can report that of a marker in the second field only.
+        // A server may omit the ID `null`, or report that of a marker in the second field only.
         let has_id = |entry: &Element, id: &str| match child_text(entry, "VersionId") {
             "" => id == NULL_VERSION || id == child_text(entry, "DeleteMarkerVersionId"),
             reported => reported == id,

@@ -111,7 +111,7 @@ impl RemoteKey<'_> {
         Ok((self.confirm(response.header("etag"), &response)?, response))
     }
 
-    /// Sends a write that only the document `root` confirms, because status 200 can precede its end.
+    /// Sends a write that only the document `root` confirms. Status 200 can precede a failure.
     pub(crate) async fn send_for_result(
         self,
         request: &ApiRequest,

@@ -198,3 +198,25 @@ def test_undefined_alias_makes_no_local_copy(server):
     for target in ("new/", "./other/deep/", "all/deep/"):
         mc("cp", f"{remote}/k", target)
         assert read_tree(mc.home / target) == {"k": b"data"}
+
+
+def test_mirror_keeps_the_files_below_a_bare_mount_point(server):
+    mc, remote, contents = bucket_with(server, {"disk/a/b": b"precious", "gone": b"x"})
+    write(mc, {"up/k": b"k"})
+    (mc.home / "up/disk").mkdir()
+    mc.assert_fails("--allow-empty-dirs", "mirror", "--remove", "--skip-errors", "up", remote)
+    assert set(contents()) == {"disk/a/b", "gone", "k"}
+    assert mc("mirror", "--remove", "--allow-empty-dirs", "--quiet", "--summary", "up", remote).count("Removed") == 2
+    assert set(contents()) == {"k"}
+
+
+def test_mirror_keeps_the_copy_of_an_object_that_the_listing_missed(server):
+    mc, remote, _ = bucket_with(server, {"k": bytes(MIB)})
+    write(mc, {"down/late": b"precious"})
+    os.mkfifo(mc.home / "down/k")
+    mirror = mc.spawn("mirror", "--remove", remote, "down")
+    with open(mc.home / "down/k", "rb") as pipe:
+        mc("pipe", f"{remote}/late", stdin=b"precious")
+        pipe.read()
+    assert b"was not listed" in mirror.communicate(timeout=60)[1]
+    assert (mc.home / "down/late").exists()

@@ -2,16 +2,18 @@
 
 use std::fs;
 
+use bytes::Bytes;
 use clap::Args;
-use http::{HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method};
 use s3_client::ApiRequest;
 use s3_types::{Versioning, versioning_configuration};
 use serde_json::json;
 
 use crate::buckets;
 use crate::commands::rm::empty_bucket;
+use crate::copy::CopyOptions;
 use crate::error::Error;
-use crate::location::Location;
+use crate::location::{Location, RemotePath};
 use crate::session::Session;
 
 /// Arguments of `mb`.
@@ -61,15 +63,15 @@ impl MbArgs {
         let (client, target) = session.resolve_bucket(path)?;
         let region = client.select_region(&target.bucket, self.region.as_deref());
         // Try the folder first: the user may be allowed to write objects but not create buckets.
-        let folder = ApiRequest::new(
-            Method::PUT,
-            &target.bucket,
-            &format!("{}/", target.key.trim_end_matches('/')),
-        );
+        let folder = RemotePath {
+            key: format!("{}/", target.key.trim_end_matches('/')),
+            ..target.clone()
+        };
+        let folder = CopyOptions::default().new_upload(session, &folder, HeaderMap::new())?;
         if !target.key.is_empty() {
-            match client.send(&folder).await {
+            match folder.put(Bytes::new()).await {
                 Err(error) if error.code() == "NoSuchBucket" => {}
-                result => return Ok(result.map(|_| region)?),
+                result => return result.map(|_| region),
             }
         }
         let mut request = buckets::create_request(&target.bucket, &region);
@@ -91,7 +93,7 @@ impl MbArgs {
                 .await?;
         }
         if !target.key.is_empty() {
-            client.send(&folder).await?;
+            folder.put(Bytes::new()).await?;
         }
         Ok(region)
     }

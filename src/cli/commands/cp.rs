@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use clap::Args;
 use clap::builder::BoolishValueParser;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderValue};
 use s3_client::now;
 use s3_types::{ChecksumAlgorithm, TagTarget};
-use types::{Retention, RetentionMode, RetentionPeriod};
+use types::{ObjectLock, Retention, RetentionMode, RetentionPeriod};
 
 use crate::chunk_stream::RemoteObject;
 use crate::commands::find::parse_size;
@@ -19,6 +19,7 @@ use crate::copy::{CopyOptions, CopyQueue, MAX_SINGLE_PUT_LEN};
 use crate::error::Error;
 use crate::list::{BucketLister, Depth, ListEntry, ListMode};
 use crate::location::{Location, base_name};
+use crate::object_attrs::lock_headers;
 use crate::session::{Resource, Session};
 use crate::sse::SseWriteArgs;
 use crate::tags;
@@ -40,10 +41,10 @@ pub(crate) struct NewObjectArgs {
     attr: String,
     /// Tags to set, such as `project=x&year=2026`.
     #[arg(long, value_name = "NAME=VALUE&...")]
-    tags: Option<String>,
+    pub(super) tags: Option<String>,
     /// Storage class, such as STANDARD or REDUCED_REDUNDANCY.
     #[arg(long, alias = "sc", value_name = "CLASS")]
-    storage_class: Option<String>,
+    pub(super) storage_class: Option<String>,
     /// Checksum algorithm: CRC32C (default), CRC32, CRC64NVME, SHA1, SHA256, SHA512, MD5,
     /// XXHASH64, XXHASH3 or XXHASH128.
     #[arg(long, value_name = "ALGORITHM", value_parser = parse_algorithm)]
@@ -109,7 +110,8 @@ impl MultipartArgs {
 pub(crate) struct TransferArgs {
     #[command(flatten)]
     pub(super) object: NewObjectArgs,
-    /// Preserve file mode, owner and timestamps. Bucket settings are not copied.
+    /// Preserve file mode, owner and timestamps. `mirror` also copies retention, legal holds, the
+    /// storage class and changes of tags. Bucket settings are not copied.
     #[arg(short = 'a', long)]
     pub(super) preserve: bool,
     /// Upload each object in a single request. The whole object, up to 5GiB, is held in memory.
@@ -148,18 +150,13 @@ struct LockArgs {
 impl LockArgs {
     fn headers(&self) -> HeaderMap {
         let retention = self.retention_mode.zip(self.retention_duration);
-        let retention = retention.into_iter().flat_map(|(mode, period)| {
-            let until = period.end(now());
-            s3_types::retention_headers(Retention { mode, until })
-        });
-        let legal_hold = self
-            .legal_hold
-            .into_iter()
-            .flat_map(s3_types::legal_hold_headers);
-        let to_header = |(name, value): (&'static str, String)| {
-            Some((HeaderName::from_static(name), value.try_into().ok()?))
-        };
-        retention.chain(legal_hold).filter_map(to_header).collect()
+        lock_headers(ObjectLock {
+            retention: retention.map(|(mode, period)| Retention {
+                mode,
+                until: period.end(now()),
+            }),
+            legal_hold: self.legal_hold,
+        })
     }
 }
 

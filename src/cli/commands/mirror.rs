@@ -1,26 +1,31 @@
-//! `mirror` and `diff`: synchronize and compare folders.
+//! `mirror`: synchronizes folders.
 
+mod plan;
+mod removal;
+
+use std::pin::pin;
 use std::sync::Arc;
 
 use clap::Args;
+use futures_util::TryStreamExt;
 use http::Method;
-use s3_client::{ApiRequest, now};
-use serde_json::json;
+use s3_client::ApiRequest;
 use tokio::time::sleep;
 use types::BucketName;
 
+use self::plan::Change;
 use crate::buckets;
 use crate::commands::cp::TransferArgs;
 use crate::commands::{AgeFilter, WATCH_INTERVAL};
-use crate::compare::{MergedListing, differs, glob_matches};
+use crate::compare::{MergedListing, glob_matches};
+use crate::content::COMPARE_CONCURRENCY;
 use crate::copy::{CopyOptions, CopyQueue, copy_record};
-use crate::delete::BatchDeleter;
 use crate::error::Error;
-use crate::file_attrs::FileAttrs;
 use crate::list::{Depth, ListEntry, Listing};
 use crate::location::Location;
+use crate::match_cache::MatchCache;
 use crate::output::Output;
-use crate::session::{Resource, Session};
+use crate::session::Session;
 
 /// Arguments of `mirror`.
 #[derive(Args)]
@@ -34,6 +39,13 @@ pub(crate) struct MirrorArgs {
     /// Let --remove empty the target when the source has no files or objects.
     #[arg(long, requires = "remove")]
     allow_empty_source: bool,
+    /// Let --remove empty a folder whose directory in the source exists but has no files.
+    #[arg(long, requires = "remove")]
+    allow_empty_dirs: bool,
+    /// Read no data to compare entries. Where ETags and checksums cannot be compared, rely on size
+    /// and time.
+    #[arg(long)]
+    quick: bool,
     /// Keep polling for changes. Implies --overwrite.
     #[arg(short, long)]
     watch: bool,
@@ -120,8 +132,10 @@ impl MirrorArgs {
         self.overwrite |= self.watch;
         let source = session.parse_location(&self.source);
         let target = session.parse_target(&self.target, may_hold_buckets(&source))?;
+        let cache = Arc::new(MatchCache::open(session, &source, &target)?);
         loop {
-            let result = self.sync_once(session, &source, &target).await;
+            let result = self.sync_once(session, &source, &target, &cache).await;
+            cache.save(matches!(result, Ok(()) | Err(Error::PartialFailure(_))));
             if !self.watch {
                 return result;
             }
@@ -137,6 +151,7 @@ impl MirrorArgs {
         session: &Arc<Session>,
         source: &Location,
         target: &Location,
+        cache: &Arc<MatchCache>,
     ) -> Result<(), Error> {
         if self.remove
             && (session.is_ancestor(source, target)? || session.is_ancestor(target, source)?)
@@ -147,147 +162,30 @@ impl MirrorArgs {
         }
         let options = CopyOptions {
             summary: self.summary,
+            preserve_lock_and_class: self.transfer.preserve,
+            matches: Some(Arc::clone(cache)),
             ..self.transfer.copy_options()?
         };
         let mut copies = CopyQueue::new(session, options);
-        match list_source_buckets(session, source, target).await? {
-            Some(names) => {
-                for name in names {
-                    if self
-                        .exclude_bucket
-                        .iter()
-                        .any(|pattern| glob_matches(pattern, &name))
-                    {
-                        continue;
-                    }
-                    self.sync_folder(
-                        session,
-                        &mut copies,
-                        &source.join(&name)?,
-                        &target.join(&name)?,
-                    )
-                    .await?;
-                }
+        let folders = match list_source_buckets(session, source, target).await? {
+            Some(mut names) => {
+                names.retain(|name| !self.exclude_bucket.iter().any(|it| glob_matches(it, name)));
+                let join = |name: &String| Ok((source.join(name)?, target.join(name)?));
+                names.iter().map(join).collect::<Result<_, Error>>()?
             }
-            None => {
-                self.sync_folder(session, &mut copies, source, target)
-                    .await?
-            }
+            None => vec![(source.clone(), target.clone())],
+        };
+        for (source, target) in &folders {
+            let folder = FolderSync {
+                args: self,
+                session,
+                source,
+                target,
+                cache,
+            };
+            folder.run(&mut copies).await?;
         }
         copies.finish().await
-    }
-
-    async fn sync_folder(
-        &self,
-        session: &Session,
-        copies: &mut CopyQueue,
-        source: &Location,
-        target: &Location,
-    ) -> Result<(), Error> {
-        let source_list = session.list(source, Depth::Recursive)?;
-        let mut merged = MergedListing::new(
-            source_list,
-            self.prepare_target(session, source, target).await?,
-        );
-        let (mut extra, mut source_empty, now) = (Vec::new(), true, now());
-        loop {
-            let (entry, existing) = match merged.next().await? {
-                (None, None) => break,
-                (None, Some(existing)) => {
-                    if self.remove && !self.is_excluded(&existing) {
-                        extra.push(existing.name);
-                    }
-                    continue;
-                }
-                (Some(entry), existing) => (entry, existing),
-            };
-            let is_folder_marker = entry.name.is_empty() || entry.name.ends_with('/');
-            source_empty &= is_folder_marker || self.is_excluded(&entry);
-            let same = existing
-                .as_ref()
-                .is_some_and(|existing| !differs(&entry, existing));
-            if same || self.is_excluded(&entry) || !self.age.matches(entry.modified, now) {
-                continue;
-            }
-            if self.transfer.preserve
-                && existing
-                    .as_ref()
-                    .is_some_and(|existing| existing.size == entry.size)
-                && has_preserved_mtime(session, source, target, &entry).await?
-            {
-                continue;
-            }
-            let to = match target.target_for(&entry.name) {
-                Ok(None) => continue,
-                Ok(Some(to)) if existing.is_none() || self.overwrite => to,
-                Ok(Some(to)) => {
-                    copies.report_failure(&Error::Usage(format!(
-                        "`{to}` already exists and differs: add --overwrite"
-                    )));
-                    continue;
-                }
-                Err(error) => {
-                    copies.report_failure(&error);
-                    continue;
-                }
-            };
-            if self.dry_run {
-                let from = source.join(&entry.name)?;
-                let mut record = copy_record(&from.to_string(), &to, entry.size, copies.totals());
-                record["dryRun"] = true.into();
-                session
-                    .output
-                    .print(record, format!("Would copy `{from}` -> `{to}`"))?;
-                continue;
-            }
-            copies.add(session.resolve_entry(source, entry)?, to).await;
-        }
-        let extra = self
-            .filter_removable(copies, (source, target), extra, source_empty)
-            .await;
-        self.remove_all(session, copies, target, extra).await
-    }
-
-    /// Returns the target-only names that are safe to remove, and reports an error for the rest.
-    async fn filter_removable(
-        &self,
-        copies: &mut CopyQueue,
-        (source, target): (&Location, &Location),
-        mut extra: Vec<String>,
-        source_empty: bool,
-    ) -> Vec<String> {
-        // Drain even if `extra` is empty, so that failures do not carry over to the next bucket.
-        let all_copied = self.remove && copies.drain().await;
-        let check = |name: &str| {
-            target.check_not_under_symlink(name)?;
-            check_no_dangling_link(source, name)
-        };
-        extra.retain(|name| {
-            check(name)
-                .inspect_err(|error| copies.report_failure(error))
-                .is_ok()
-        });
-        if extra.is_empty() {
-            return extra;
-        }
-        let reason = match all_copied || self.skip_errors {
-            // If a renamed file failed to copy, removing its old name would leave no copy.
-            false => Some("some copies failed; add --skip-errors to remove anyway".to_owned()),
-            // A mistyped prefix, a bare mount point and a new deployment all look like this.
-            true => (source_empty && !self.allow_empty_source).then(|| {
-                format!(
-                    "there is no file or object to mirror in `{source}`. Check its name and \
-                     mounts, or add --allow-empty-source to empty the target"
-                )
-            }),
-        };
-        if let Some(reason) = reason {
-            copies.report_failure(&Error::Usage(format!(
-                "nothing was removed from `{target}`: {reason}"
-            )));
-            return Vec::new();
-        }
-        extra
     }
 
     fn is_excluded(&self, entry: &ListEntry) -> bool {
@@ -328,49 +226,108 @@ impl MirrorArgs {
         warn_about_settings(session, source, target).await?;
         Ok(None)
     }
+}
 
-    /// Removes the target-only entries. Called only after the source has been listed completely.
-    async fn remove_all(
-        &self,
-        session: &Session,
-        copies: &CopyQueue,
-        target: &Location,
-        extra: Vec<String>,
-    ) -> Result<(), Error> {
-        let report = |name: &str| {
-            let location = target.join(name)?;
-            let done = if self.dry_run {
-                "Would remove"
-            } else {
-                "Removed"
+/// One pass over a bucket or folder.
+struct FolderSync<'a> {
+    args: &'a MirrorArgs,
+    session: &'a Session,
+    source: &'a Location,
+    target: &'a Location,
+    cache: &'a MatchCache,
+}
+
+impl FolderSync<'_> {
+    async fn run(&self, copies: &mut CopyQueue) -> Result<(), Error> {
+        let (args, session) = (self.args, self.session);
+        let source_list = session.list(self.source, Depth::Recursive)?;
+        let target_list = args.prepare_target(session, self.source, self.target);
+        let pairs = MergedListing::new(source_list, target_list.await?).into_stream();
+        let plans = pairs.map_ok(|(entry, existing)| async move {
+            let change = match &entry {
+                Some(entry) => self.plan(entry, existing.as_ref()).await,
+                None => Ok(None),
             };
-            let mut record = copy_record("", &location, 0, copies.totals());
-            record["dryRun"] = self.dry_run.into();
-            session
-                .output
-                .print(record, format!("{done} `{location}`."))
-        };
-        let remote = match target {
-            Location::Remote(remote) if !self.dry_run => remote,
-            _ => {
-                for name in extra {
-                    if let (Location::Local(path), false) = (target.join(&name)?, self.dry_run) {
-                        std::fs::remove_file(&path).map_err(Error::file(&path))?;
+            Ok((entry, existing, change))
+        });
+        let mut plans = pin!(plans.try_buffered(COMPARE_CONCURRENCY));
+        let (mut extra, mut source_empty, totals_before) = (Vec::new(), true, copies.totals());
+        while let Some((entry, existing, change)) = plans.try_next().await? {
+            let Some(entry) = entry else {
+                let removable = existing.filter(|it| args.remove && !args.is_excluded(it));
+                extra.extend(removable.map(|it| it.name));
+                continue;
+            };
+            let is_folder_marker = entry.name.is_empty() || entry.name.ends_with('/');
+            source_empty &= is_folder_marker || args.is_excluded(&entry);
+            match change {
+                Ok(None) => {}
+                Ok(Some(change)) => {
+                    if let Err(error) = self.apply(copies, entry, change).await {
+                        copies.report_failure(&error);
                     }
-                    report(&name)?;
                 }
+                Err(error) => copies.report_failed_copy(&error),
+            }
+        }
+        if copies.totals() != totals_before && !args.transfer.preserve {
+            self.warn_about_locks().await?;
+        }
+        match args.remove {
+            true => self.remove_extra(copies, extra, source_empty).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn apply(
+        &self,
+        copies: &mut CopyQueue,
+        entry: ListEntry,
+        change: Change,
+    ) -> Result<(), Error> {
+        let Some(to) = self.target.target_for(&entry.name)? else {
+            return Ok(());
+        };
+        if !matches!(change, Change::Create) && !self.args.overwrite {
+            let message = format!("`{to}` already exists and differs: add --overwrite");
+            return Err(Error::Usage(message));
+        }
+        let (from, dry_run) = (self.source.join(&entry.name)?, self.args.dry_run);
+        let (len, line) = match (change, &to) {
+            (Change::Update(_), _) if dry_run => (0, format!("Would update `{to}`.")),
+            _ if dry_run => (entry.size, format!("Would copy `{from}` -> `{to}`")),
+            (Change::Update(requests), Location::Remote(remote)) => {
+                for request in &requests {
+                    let response = self.session.client(&remote.alias)?.send(request).await?;
+                    if !response.body.trim_ascii().is_empty() {
+                        return Err(Error::InvalidResponse(to.to_string()));
+                    }
+                }
+                (0, format!("Updated the tags or lock of `{to}`."))
+            }
+            _ => {
+                let from = self.session.resolve_entry(self.source, entry)?;
+                copies.add(from, to).await;
                 return Ok(());
             }
         };
-        let mut deleter = BatchDeleter::new(session.client(&remote.alias)?, remote);
-        let mut outcomes = Vec::new();
-        for name in &extra {
-            outcomes.extend(deleter.add(remote.join(name).key, None).await?);
-        }
-        outcomes.extend(deleter.flush().await?);
-        for (name, done) in extra.iter().zip(outcomes) {
-            done.result?;
-            report(name)?;
+        let mut record = copy_record(&from.to_string(), &to, len, copies.totals());
+        record["dryRun"] = dry_run.into();
+        copies.print(record, line)
+    }
+
+    /// Warns if the copies may lack a retention or legal hold of their sources.
+    async fn warn_about_locks(&self) -> Result<(), Error> {
+        let (Location::Remote(source), Location::Remote(_)) = (self.source, self.target) else {
+            return Ok(());
+        };
+        let client = self.session.client(&source.alias)?;
+        let request = ApiRequest::new(Method::GET, &source.bucket, "").query("object-lock", "");
+        if client.send(&request).await.is_ok() {
+            let message = format!(
+                "`{source}` has Object Lock: add --preserve to copy retention and legal holds."
+            );
+            Output::print_warning(&self.session.program, &message);
         }
         Ok(())
     }
@@ -396,87 +353,4 @@ async fn warn_about_settings(
         Output::print_warning(&session.program, &message);
     }
     Ok(())
-}
-
-/// Fails if `name` is missing from the source because of a dangling symbolic link, such as a link
-/// to an unmounted disk.
-fn check_no_dangling_link(source: &Location, name: &str) -> Result<(), Error> {
-    let Ok(Location::Local(path)) = source.join(name) else {
-        return Ok(());
-    };
-    match path
-        .ancestors()
-        .find(|ancestor| ancestor.is_symlink() && !ancestor.exists())
-    {
-        Some(link) => Err(Error::Usage(format!(
-            "`{}` is a dangling symbolic link: the copy of `{name}` was not removed",
-            link.display()
-        ))),
-        None => Ok(()),
-    }
-}
-
-/// Returns whether the local file has the mtime stored with the object. If so, it looks older than
-/// the object only because of `--preserve`.
-async fn has_preserved_mtime(
-    session: &Session,
-    source: &Location,
-    target: &Location,
-    entry: &ListEntry,
-) -> Result<bool, Error> {
-    let (from, to) = (
-        session.resolve_entry(source, entry.clone())?,
-        target.join(&entry.name)?,
-    );
-    let (Resource::Object(object), Location::Local(path)) = (from, to) else {
-        return Ok(false);
-    };
-    Ok(FileAttrs::from_object(object).await?.modified() == FileAttrs::from_file(&path)?.modified())
-}
-
-/// Arguments of `diff`.
-#[derive(Args)]
-pub(crate) struct DiffArgs {
-    /// ALIAS/BUCKET/FOLDER, or a directory.
-    first: String,
-    /// ALIAS/BUCKET/FOLDER, or a directory.
-    second: String,
-}
-
-impl DiffArgs {
-    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (first, second) = (
-            session.parse_location(&self.first),
-            session.parse_location(&self.second),
-        );
-        let list = |location| session.list(location, Depth::Recursive);
-        let mut merged = MergedListing::new(list(&first)?, Some(list(&second)?));
-        loop {
-            // The numeric codes match those of `mc`.
-            let (sign, code, name) = match merged.next().await? {
-                (None, None) => return Ok(()),
-                (Some(entry), None) => ("<", 5, entry.name),
-                (None, Some(entry)) => (">", 6, entry.name),
-                (Some(left), Some(right)) if left.size != right.size => ("!", 2, left.name),
-                _ => continue,
-            };
-            let (left, right) = (first.join(&name)?, second.join(&name)?);
-            let path = if sign == ">" { &right } else { &left };
-            let line = format!("{sign} {path}");
-            let left = if sign == ">" {
-                String::new()
-            } else {
-                session.url(&left)?
-            };
-            let right = if sign == "<" {
-                String::new()
-            } else {
-                session.url(&right)?
-            };
-            session.output.print(
-                json!({ "first": left, "second": right, "diff": code }),
-                line,
-            )?;
-        }
-    }
 }
