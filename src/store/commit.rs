@@ -1,6 +1,7 @@
 //! Commits a record: sends it to every drive of the set and acknowledges it once W drives have it.
 //! A commit is never abandoned while its lease lasts (commit rule 4, one commit at a time).
 
+mod current_version;
 pub(crate) mod enqueue;
 pub(crate) mod recovery;
 pub(crate) mod reencode;

@@ -14,7 +14,7 @@ use crate::commit::rewrite::{check_extents_readable, reusing_files};
 use crate::error::Error;
 use crate::multipart::SetUploads;
 use crate::object::get::not_found_error;
-use crate::protocol::queue::{ChangeKind, EventContext};
+use crate::protocol::queue::{ChangeKind, CurrentVersion, EventContext};
 use crate::protocol::write::MetadataUpdate;
 use crate::record::location::{KeyLocation, UploadLocation};
 use crate::record::metadata::ObjectMetadata;
@@ -41,6 +41,7 @@ impl ErasureSet {
                 .upload_state_with(&upload_loc, &guard, WaitFor::All)
                 .await?;
         }
+        let current = self.current_after_update(&guard, loc, version).await;
         let recovered = self.recover_requested(&guard, loc, version).await?;
         recovered.require_proof()?;
         let RecoveredKey {
@@ -85,7 +86,7 @@ impl ErasureSet {
             return Ok(header.version);
         }
         record.metadata = metadata.encode();
-        let source = entry_source(update, &before, &metadata, context);
+        let source = entry_source(update, &before, &metadata, &current, context);
         self.commit_with_entries(guard, lease, payload, source)
             .await?;
         Ok(header.version)
@@ -126,6 +127,7 @@ fn entry_source<'a>(
     update: &MetadataUpdate,
     (tags, lock): &(Vec<(String, String)>, ObjectLock),
     metadata: &'a ObjectMetadata,
+    current: &'a CurrentVersion,
     context: Option<&'a EventContext>,
 ) -> EntrySource<'a> {
     let (kind, foreign) = match update {
@@ -150,6 +152,7 @@ fn entry_source<'a>(
         kind,
         metadata: Some(metadata),
         removed: None,
+        current,
         context,
         foreign,
     })

@@ -14,7 +14,7 @@ use types::{ForeignOrigin, RecordHeader, SequenceNumber};
 
 use crate::error::{Cause, Error};
 use crate::protocol::queue::{
-    Change, ChangeKind, ChangeOrigin, EventContext, NewEntry, TargetId, WhenFull,
+    Change, ChangeKind, ChangeOrigin, CurrentVersion, EventContext, NewEntry, TargetId, WhenFull,
 };
 use crate::record::location::locate_record;
 use crate::record::metadata::ObjectMetadata;
@@ -37,6 +37,7 @@ pub(crate) struct ChangeSource<'a> {
     pub(crate) kind: ChangeKind,
     pub(crate) metadata: Option<&'a ObjectMetadata>,
     pub(crate) removed: Option<&'a RecordHeader>,
+    pub(crate) current: &'a CurrentVersion,
     pub(crate) context: Option<&'a EventContext>,
     /// Set if the change is copied from another deployment. It overrides the context's origin.
     pub(crate) foreign: Option<ForeignOrigin>,
@@ -88,6 +89,7 @@ impl<'a> ChangeSource<'a> {
             header,
             metadata: self.metadata,
             removed: self.removed,
+            current: self.current,
             context,
         }
     }
@@ -116,7 +118,7 @@ impl CommitEntries {
             }
         }
         for (target, _) in &self.dropped {
-            state.target(*target).stats.dropped += 1;
+            state.target(*target).count_overflow();
         }
         drop(state);
         set.backlog.wake.notify_one();

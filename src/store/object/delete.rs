@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::object::foreign::{place_version, selector_of_id};
 use crate::object::lock::Removal;
 use crate::protocol::preconditions::Preconditions;
-use crate::protocol::queue::{ChangeKind, ChangeOrigin};
+use crate::protocol::queue::{ChangeKind, ChangeOrigin, CurrentVersion};
 use crate::protocol::write::{DeleteOutput, DeleteParams, Versioning};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
@@ -73,6 +73,7 @@ impl ErasureSet {
         read_lease: Option<Lease>,
         delete: &DeleteParams,
     ) -> Result<DeleteOutput, Error> {
+        let after = self.current_after_delete(&guard, loc, delete.version).await;
         let (delete, recovered, confirmed) = self.read_for_delete(loc, &guard, delete).await?;
         let delete = &delete;
         if read_lease.is_some_and(|read_lease| read_lease != recovered.lease) {
@@ -109,7 +110,7 @@ impl ErasureSet {
         };
         let was_marker = current.is_some_and(|current| current.kind == RecordKind::DeleteMarker);
         let selected = current.as_ref().map(|it| (it, &recovered.responses));
-        let commit = self.commit_deletion(loc, (guard, lease), header, selected, delete);
+        let commit = self.commit_deletion(loc, (guard, lease), header, selected, (delete, &after));
         let header = commit.await?;
         Ok(match header.kind {
             RecordKind::DeleteMarker => DeleteOutput {
@@ -182,7 +183,7 @@ impl ErasureSet {
         (guard, lease): (KeyGuard, Lease),
         header: RecordHeader,
         selected: Option<(&RecordHeader, &DriveResponses)>,
-        delete: &DeleteParams,
+        (delete, current): (&DeleteParams, &CurrentVersion),
     ) -> Result<RecordHeader, Error> {
         let removed = selected.filter(|_| header.kind == RecordKind::Tombstone);
         let mut metadata = None;
@@ -196,6 +197,7 @@ impl ErasureSet {
             kind,
             metadata: metadata.as_deref(),
             removed: removed.map(|(removed, _)| removed),
+            current,
             context: delete.context.as_ref(),
             foreign: delete.preconditions.foreign_origin(),
         };

@@ -13,7 +13,7 @@ use crate::commit::enqueue::{ChangeSource, EntrySource, QUEUE_FULL};
 use crate::error::Error;
 use crate::object::foreign::place_version;
 use crate::protocol::preconditions::Preconditions;
-use crate::protocol::queue::ChangeKind;
+use crate::protocol::queue::{ChangeKind, CurrentVersion};
 use crate::protocol::write::{PutOutput, StagedData, Versioning, WriteParams};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
@@ -117,6 +117,7 @@ impl ErasureSet {
                 kind: ChangeKind::Created,
                 metadata: Some(change.metadata),
                 removed: None,
+                current: &CurrentVersion::Changed,
                 context: change.context,
                 foreign: change.preconditions.foreign_origin(),
             }),

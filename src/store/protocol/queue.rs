@@ -77,6 +77,17 @@ pub enum ChangeKind {
     ReplicationRequested(u64),
 }
 
+/// The current version of a key after a change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CurrentVersion {
+    /// The version that the change wrote or updated. After a removal, the key has no versions.
+    Changed,
+    /// The same as before, because the change concerns a noncurrent version.
+    Unchanged,
+    /// This older version or delete marker, because the change removed the current one.
+    Promoted(Box<(RecordHeader, ObjectMetadata)>),
+}
+
 /// A change to an object, as its leaseholder commits it.
 #[derive(Debug, Clone, Copy)]
 pub struct Change<'a> {
@@ -93,6 +104,8 @@ pub struct Change<'a> {
     pub metadata: Option<&'a ObjectMetadata>,
     /// The header of the removed version, for [`ChangeKind::VersionDeleted`].
     pub removed: Option<&'a RecordHeader>,
+    /// Valid only with [`QueueRules::needs_current_version`], and not for a new foreign version.
+    pub current: &'a CurrentVersion,
     /// The request that caused the change.
     pub context: &'a EventContext,
 }
@@ -135,6 +148,12 @@ pub struct NewEntry {
 pub trait QueueRules: Send + Sync + 'static {
     /// Returns whether the changes of a bucket are of interest. Called for every change.
     fn has_rules(&self, bucket: BucketId) -> bool;
+
+    /// Returns whether the rules use [`Change::current`], which costs further reads for a change
+    /// that names a version.
+    fn needs_current_version(&self, _bucket: BucketId) -> bool {
+        false
+    }
 
     /// Returns the entries to commit with a change, at most one per target.
     fn entries_for(&self, change: &Change<'_>) -> Vec<NewEntry>;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::protocol::queue::TargetId;
 use crate::queue::DurableQueue;
@@ -25,6 +25,7 @@ impl DurableQueue {
                 state.targets.values_mut().for_each(|it| it.compact());
                 state.targets.keys().copied().collect()
             };
+            targets.iter().for_each(|it| self.log_overflows(*it));
             join_all(targets.iter().map(|it| self.report_overflow(*it))).await;
             let unnamed = targets.into_iter();
             let unnamed = unnamed.filter(|it| self.backlog.target_name(*it).is_none());
@@ -34,6 +35,21 @@ impl DurableQueue {
                 self.forget_target(*target).await;
             }
             unnamed_before = std::mem::replace(&mut unnamed_last, unnamed);
+        }
+    }
+
+    /// Logs the entries that did not fit, even if the target has no consumer.
+    fn log_overflows(&self, target: TargetId) {
+        let mut state = self.backlog.state.lock();
+        let count = state.target(target).take_unlogged_overflows(Instant::now());
+        drop(state);
+        if let Some(count) = count {
+            let target = self.backlog.describe(target);
+            tracing::warn!(
+                target,
+                count,
+                "dropped queue entries because the target's backlog is full"
+            );
         }
     }
 
@@ -47,11 +63,6 @@ impl DurableQueue {
         if markers.is_empty() {
             return None;
         }
-        let name = self.backlog.describe(target);
-        tracing::warn!(
-            target = name,
-            "dropped queue entries because the target's backlog is full"
-        );
         let is_recorded = timeout(OVERFLOW_TIMEOUT, consumer.handle_overflow()).await == Ok(true);
         let mut state = self.backlog.state.lock();
         match is_recorded {

@@ -21,6 +21,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The first and the longest delay before a failed entry is retried.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// The minimum time between two log lines about entries that did not fit.
+const OVERFLOW_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A bucket with less than this fraction (1/N) of the limit is not the cause of a full backlog.
 const SMALL_SHARE_DIVISOR: u64 = 10;
@@ -98,6 +100,9 @@ pub(crate) struct TargetBacklog {
     ready: VecDeque<KeyId>,
     delayed: BTreeSet<(Instant, KeyId)>,
     pause: Option<Pause>,
+    /// The number of entries that did not fit since `overflow_logged_at`.
+    unlogged_overflows: u64,
+    overflow_logged_at: Option<Instant>,
     pub(crate) consumer: Option<Consumer>,
     /// The number of running calls of the consumer.
     pub(crate) calls: usize,
@@ -310,6 +315,22 @@ impl TargetBacklog {
         let pause = self.pause.unwrap_or(Pause::new(PAUSE_MIN, now));
         self.pause = (!is_available).then_some(pause);
         was_available != is_available
+    }
+
+    /// Counts an entry that did not fit.
+    pub(crate) fn count_overflow(&mut self) {
+        self.stats.dropped += 1;
+        self.unlogged_overflows += 1;
+    }
+
+    /// Returns the number of entries that did not fit since the last log line, if another is due.
+    pub(crate) fn take_unlogged_overflows(&mut self, now: Instant) -> Option<u64> {
+        let is_recent = |at| now < at + OVERFLOW_LOG_INTERVAL;
+        if self.unlogged_overflows == 0 || self.overflow_logged_at.is_some_and(is_recent) {
+            return None;
+        }
+        self.overflow_logged_at = Some(now);
+        Some(std::mem::take(&mut self.unlogged_overflows))
     }
 
     /// Lets an open overflow marker of the slot stand for one more change. The marker is not

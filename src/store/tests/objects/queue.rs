@@ -9,9 +9,9 @@ use drive::{Drive, Fault, Fence, FormatLevel, MemoryDrive, QueueWrite};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use store::{
-    BacklogLimit, Cause, Change, DeliveryLimits, DeliveryOutcome, Error, EventContext, HealDepth,
-    NewEntry, NoPeers, PutParams, QueueConsumer, QueueRules, QueuedEntry, Store, TargetId,
-    TargetStats, Versioning, WhenFull,
+    BacklogLimit, Cause, Change, CurrentVersion, DeliveryLimits, DeliveryOutcome, Error,
+    EventContext, HealDepth, NewEntry, NoPeers, PutParams, QueueConsumer, QueueRules, QueuedEntry,
+    Store, TargetId, TargetStats, Versioning, WhenFull,
 };
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -40,6 +40,8 @@ struct Target {
     is_removed: AtomicBool,
     received: Mutex<Vec<String>>,
     overflows: AtomicUsize,
+    /// [`Change::current`] of the last change.
+    current: Mutex<Option<CurrentVersion>>,
 }
 
 impl Target {
@@ -58,6 +60,7 @@ impl Target {
             is_removed: false.into(),
             received: Mutex::default(),
             overflows: 0.into(),
+            current: Mutex::default(),
         })
     }
 
@@ -86,7 +89,12 @@ impl QueueRules for Target {
         id == bucket()
     }
 
+    fn needs_current_version(&self, _: BucketId) -> bool {
+        true
+    }
+
     fn entries_for(&self, change: &Change<'_>) -> Vec<NewEntry> {
+        *self.current.lock() = Some(change.current.clone());
         let size = change.removed.unwrap_or(change.header).size;
         let (kind, key, principal) = (change.kind, change.key, &change.context.principal);
         let event = format!("{kind:?} {key} {size} {principal}");
@@ -580,4 +588,41 @@ async fn nothing_is_queued_below_the_format_level() {
     store.set_bucket_state_source(ClusterAt(FormatLevel::OBJECT_LOCK));
     put(&start(store, &[&target]), "k", b"").await;
     assert_eq!(stored(&fixture), [0; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_of_a_named_version_reports_the_current_version() {
+    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", true));
+    let (store, name) = (start(fixture.store(1), &[&target]), key("k"));
+    let (versioning, mut body) = (Versioning::Enabled, bytes::Bytes::new());
+    let params = PutParams {
+        versioning,
+        ..put_params(0)
+    };
+    let mut write = async || {
+        store
+            .put(bucket(), &name, &params, &mut body)
+            .await
+            .unwrap()
+            .version
+    };
+    let (first, second, third) = (write().await, write().await, write().await);
+    let reported = || target.current.lock().take().unwrap();
+    for (version, expected) in [
+        (second, CurrentVersion::Unchanged),
+        (third, CurrentVersion::Changed),
+    ] {
+        let tagged = store.set_tags(bucket(), &name, Some(version), Vec::new(), None);
+        tagged.await.unwrap();
+        assert_eq!(reported(), expected);
+    }
+    let remove = async |version| {
+        delete_version(&store, "k", versioning, Some(version))
+            .await
+            .unwrap();
+        reported()
+    };
+    assert_eq!(remove(second).await, CurrentVersion::Unchanged);
+    assert!(matches!(remove(third).await, CurrentVersion::Promoted(it) if it.0.version == first));
+    assert_eq!(remove(first).await, CurrentVersion::Changed);
 }
