@@ -25,6 +25,15 @@ const NAME_LEN_MAX: usize = 255;
 const AFFIX_LEN_MAX: usize = 1024;
 /// The longest `ping` parameter, in seconds.
 const PING_SECONDS_MAX: u64 = 3600;
+/// Events that this server never sends. Rules may name them, so that scripts for MinIO work.
+const UNSENT_EVENTS: [&str; 6] = [
+    "s3:Replication:*",
+    "s3:Replication:OperationCompletedReplication",
+    "s3:Replication:OperationFailedReplication",
+    "s3:Replication:OperationMissedThreshold",
+    "s3:Replication:OperationNotTracked",
+    "s3:Replication:OperationReplicatedAfterThreshold",
+];
 
 macro_rules! event_names {
     ($($variant:ident $text:literal)*) => {
@@ -106,7 +115,8 @@ impl EventFilter {
 
     fn add_event(&mut self, pattern: &str) -> Result<(), S3Error> {
         let invalid = |message| Err(S3Error::invalid_argument("Event", pattern, message));
-        if !EventName::ALL.iter().any(|name| name.matches(pattern)) {
+        let is_sent = EventName::ALL.iter().any(|name| name.matches(pattern));
+        if !is_sent && !UNSENT_EVENTS.contains(&pattern) {
             return invalid("A specified event is not supported for notifications.");
         }
         if self.events.iter().any(|other| other == pattern) {
@@ -341,6 +351,16 @@ mod tests {
             assert_eq!(filter.matches(EventName::Copy, key), expected, "{key}");
             assert!(!filter.matches(EventName::Delete, key));
         }
+    }
+
+    #[test]
+    fn replication_events_are_accepted_and_select_nothing() {
+        let mut filter = EventFilter::default();
+        for pattern in UNSENT_EVENTS {
+            filter.add_event(pattern).unwrap();
+        }
+        assert!(filter.add_event("s3:Replication:Other").is_err());
+        assert!(!EventName::ALL.iter().any(|name| filter.matches(*name, "")));
     }
 
     #[test]

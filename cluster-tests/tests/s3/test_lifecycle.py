@@ -45,7 +45,7 @@ EVERY_ELEMENT = [
         NoncurrentVersionExpiration={"NoncurrentDays": 2, "NewerNoncurrentVersions": 3},
     ),
     rule("tag", {"Tag": TAG}, **NOW),
-    rule("size", {"ObjectSizeLessThan": 5}, NoncurrentVersionExpiration={"NewerNoncurrentVersions": 1}),
+    rule("size", {"ObjectSizeLessThan": 5}, NoncurrentVersionExpiration={"NewerNoncurrentVersions": 500}),
     rule("empty filter", **MARKERS, **ABORT),
     {"ID": "legacy", "Status": "Disabled", "Prefix": "old/", **DAYS},
 ]
@@ -68,7 +68,7 @@ INVALID = [
     ("InvalidArgument", [rule("a", Expiration={"Days": 0})]),
     ("InvalidArgument", [rule("a", Expiration={"Date": PAST.replace(hour=1)})]),
     ("InvalidArgument", [rule("a", NoncurrentVersionExpiration={"NoncurrentDays": -1})]),
-    ("InvalidArgument", [rule("a", NoncurrentVersionExpiration={"NewerNoncurrentVersions": 101})]),
+    ("InvalidArgument", [rule("a", NoncurrentVersionExpiration={"NewerNoncurrentVersions": -1})]),
     ("InvalidArgument", [rule("a", AbortIncompleteMultipartUpload={"DaysAfterInitiation": 0})]),
     ("InvalidArgument", [rule("a", {"ObjectSizeGreaterThan": -1}, **DAYS)]),
     ("InvalidRequest", [rule("a")]),

@@ -19,7 +19,6 @@ const BODY_MAX: usize = 448 << 10;
 const RULES_MAX: usize = 1000;
 const ID_CHARS_MAX: usize = 255;
 const PREFIX_LEN_MAX: usize = 1024;
-const KEPT_VERSIONS_MAX: u32 = 100;
 const DAY_MS: u64 = 86_400_000;
 
 const LARGER_THAN: &str = "ObjectSizeGreaterThan";
@@ -222,10 +221,6 @@ fn parse_noncurrent(element: &Element) -> Result<NoncurrentExpiration, S3Error> 
     let days = parse_count(element, "NoncurrentDays")?;
     match parse_count(element, "NewerNoncurrentVersions")? {
         None if days.is_none() => Err(ErrorCode::MalformedXML.into()),
-        Some(keep) if keep > KEPT_VERSIONS_MAX => Err(S3Error::new(
-            ErrorCode::InvalidArgument,
-            format!("'NewerNoncurrentVersions' must be at most {KEPT_VERSIONS_MAX}"),
-        )),
         keep => Ok(NoncurrentExpiration { days, keep }),
     }
 }

@@ -190,7 +190,7 @@ function RuleDialog({ bucket, stored }: { bucket: string; stored?: Rule }) {
               {...count}
               {...bind("noncurrentDays")}
             />
-            <TextField label="Noncurrent versions to keep" {...count} max={100} {...bind("keep")} />
+            <TextField label="Noncurrent versions to keep" {...count} {...bind("keep")} />
           </div>
           <TextField
             label="Abort incomplete uploads after (days)"
