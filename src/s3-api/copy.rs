@@ -24,6 +24,7 @@ use crate::object::{
     ReadStarter, check_preconditions, foreign, new_metadata, preconditions, store_versioning,
     with_version,
 };
+use crate::quota::WriteSize;
 use crate::replication_status::{initial_status, with_status};
 use crate::request::S3Request;
 use crate::request::authorization::authorize_copied_tags;
@@ -257,7 +258,9 @@ pub(crate) async fn object(
         now: req.now,
         context: Some(req.event_context()),
     };
-    let reservation = handler.quotas.reserve(&bucket, extent.1)?;
+    let reservation = handler
+        .reserve_quota((&bucket, &op.key), req, WriteSize::Object(extent.1))
+        .await?;
     check_preconditions(handler, object_ref, &put.preconditions).await?;
     let reservation = reservation.start_write(req.body_complete());
     let written = handler
@@ -323,8 +326,8 @@ pub(crate) async fn part(
         false,
     )?;
     let reservation = handler
-        .quotas
-        .reserve(&bucket_state, extent.1)?
+        .reserve_quota((&bucket_state, &op.key), req, WriteSize::Part(extent.1))
+        .await?
         .start_write(req.body_complete());
     let put = PutPartParams {
         number,

@@ -24,6 +24,7 @@ use crate::object::lock::check_new_lock;
 use crate::object::{
     check_preconditions, foreign, new_metadata, preconditions, store_versioning, with_version,
 };
+use crate::quota::WriteSize;
 use crate::replication_status::{initial_status, with_status};
 use crate::request::authorization::look_up;
 use crate::request::{ReauthorizedBody, S3Request};
@@ -218,8 +219,8 @@ pub(crate) async fn upload_part(
         verify_md5,
     )?;
     let reservation = handler
-        .quotas
-        .reserve(&bucket_state, extent.1)?
+        .reserve_quota((&bucket_state, &op.key), req, WriteSize::Part(extent.1))
+        .await?
         .start_write(req.body_complete());
     let put = PutPartParams {
         number,
@@ -345,7 +346,9 @@ pub(crate) async fn complete(
         sse::encrypt_checksums(sse_mode, &mut checksum)?;
         let sizes = validated.parts.iter().map(|part| part.extent.plain_size());
         let (size, tags) = (sizes.sum(), &upload.metadata.tags);
-        handler.quotas.check_completion(&bucket, size)?;
+        handler
+            .check_upload_quota((&bucket, &op.key), &req, size)
+            .await?;
         expiration = expiration_of(handler, (&bucket, &op.key), size, tags, now);
         status = initial_status(&req, (&bucket, &op.key), tags);
         let foreign = foreign::completed_version(handler, (object, sse_mode), &req, &upload)?;

@@ -33,6 +33,7 @@ use crate::events::publish_read;
 use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::S3Handler;
 use crate::metadata::from_stored_checksum;
+use crate::quota::WriteSize;
 use crate::replication_status::{initial_status, status_of, with_status};
 use crate::request::body::RequestBody;
 use crate::request::{ReauthorizedBody, S3Request};
@@ -180,7 +181,9 @@ pub(crate) async fn write(
         now,
         context: Some(req.event_context()),
     };
-    let reservation = handler.quotas.reserve(&bucket, extent.1)?;
+    let reservation = handler
+        .reserve_quota((&bucket, &op.key), req, WriteSize::Object(extent.1))
+        .await?;
     if check_early {
         check_preconditions(handler, object_ref, &put.preconditions).await?;
     }

@@ -7,8 +7,13 @@ use std::time::Duration;
 use cluster_state::Bucket;
 use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
+use store::Versioning;
 use tokio::time::Instant;
-use types::BucketId;
+use types::{BucketId, ObjectKey, VersionId};
+
+use crate::handler::S3Handler;
+use crate::object::store_versioning;
+use crate::request::S3Request;
 
 /// Writes are summed per interval of this length, to bound memory while usage is not updated,
 /// for example because an erasure set is offline.
@@ -46,7 +51,65 @@ pub(crate) struct QuotaReservation<'a> {
     quotas: &'a Quotas,
     /// `None` where a bucket has no quota.
     reserved: Option<(BucketId, u64)>,
+    /// The bytes that the write frees when it commits.
+    freed: u64,
     body_complete: Option<&'a AtomicBool>,
+}
+
+/// The size of a write, in bytes.
+#[derive(Clone, Copy)]
+pub(crate) enum WriteSize {
+    /// An object, which frees the version that it replaces.
+    Object(u64),
+    /// A part, which frees nothing until its upload is completed.
+    Part(u64),
+}
+
+impl S3Handler {
+    /// Reserves quota for a write to `key`, not counting the version that it replaces.
+    ///
+    /// That version is looked up only if the write does not fit beside it.
+    pub(crate) async fn reserve_quota(
+        &self,
+        (bucket, key): (&Bucket, &ObjectKey),
+        req: &S3Request,
+        write: WriteSize,
+    ) -> Result<QuotaReservation<'_>, S3Error> {
+        if let Ok(reservation) = self.quotas.reserve(bucket, write, 0) {
+            return Ok(reservation);
+        }
+        let replaced = self.replaced_size(bucket, key, req).await;
+        self.quotas.reserve(bucket, write, replaced)
+    }
+
+    /// Checks that a completed upload fits, not counting the version that it replaces.
+    pub(crate) async fn check_upload_quota(
+        &self,
+        (bucket, key): (&Bucket, &ObjectKey),
+        req: &S3Request,
+        size: u64,
+    ) -> Result<(), S3Error> {
+        if self.quotas.check_completion(bucket, size).is_ok() {
+            return Ok(());
+        }
+        let growth = size.saturating_sub(self.replaced_size(bucket, key, req).await);
+        self.quotas.check_completion(bucket, growth)
+    }
+
+    /// Returns the size of the null version if a write replaces it and it is readable, or else 0.
+    async fn replaced_size(&self, bucket: &Bucket, key: &ObjectKey, req: &S3Request) -> u64 {
+        // A replicated or migrated version can keep its ID even while versioning is suspended.
+        let adds_version = match store_versioning(bucket, key) {
+            Versioning::Off => false,
+            Versioning::Suspended => req.foreign.is_some(),
+            Versioning::Enabled => true,
+        };
+        if adds_version {
+            return 0;
+        }
+        let found = self.store.find(bucket.id(), key, Some(VersionId::Null));
+        found.await.map_or(0, |it| it.header.size)
+    }
 }
 
 impl Quotas {
@@ -60,18 +123,23 @@ impl Quotas {
 
     /// Reserves quota for an object or part. Takes no lock if the bucket has no quota.
     ///
+    /// The `replaced` bytes do not count against this write. They still count against others,
+    /// because a client could delete them and reuse their quota while this write is in progress.
+    ///
     /// # Errors
     ///
-    /// `XMinioAdminBucketQuotaExceeded` if `size` bytes do not fit.
-    pub(crate) fn reserve(
+    /// `XMinioAdminBucketQuotaExceeded` if the write does not fit.
+    fn reserve(
         &self,
         bucket: &Bucket,
-        size: u64,
+        write: WriteSize,
+        replaced: u64,
     ) -> Result<QuotaReservation<'_>, S3Error> {
         let Some(quota) = bucket.quota else {
             return Ok(QuotaReservation {
                 quotas: self,
                 reserved: None,
+                freed: 0,
                 body_complete: None,
             });
         };
@@ -83,13 +151,19 @@ impl Quotas {
             unscanned.written = unscanned.written.split_off(&until);
         }
         let written: u64 = unscanned.written.values().sum();
-        if size > quota.saturating_sub(scanned + written + unscanned.in_flight) {
+        let used = (scanned + written + unscanned.in_flight).saturating_sub(replaced);
+        let (size, freed) = match write {
+            WriteSize::Object(size) => (size, replaced),
+            WriteSize::Part(size) => (size, 0),
+        };
+        if size > freed && size > quota.saturating_sub(used) {
             return Err(ErrorCode::XMinioAdminBucketQuotaExceeded.into());
         }
         unscanned.in_flight += size;
         Ok(QuotaReservation {
             quotas: self,
             reserved: Some((bucket.id(), size)),
+            freed,
             body_complete: None,
         })
     }
@@ -98,7 +172,7 @@ impl Quotas {
     ///
     /// Its parts already count, so this reserves nothing. It fails if several nodes together
     /// accepted too many parts, or if the quota was lowered.
-    pub(crate) fn check_completion(&self, bucket: &Bucket, size: u64) -> Result<(), S3Error> {
+    fn check_completion(&self, bucket: &Bucket, size: u64) -> Result<(), S3Error> {
         let free = |quota: u64| quota.saturating_sub((self.usage)(bucket.id()).version_bytes);
         match bucket.quota.is_some_and(|quota| size > free(quota)) {
             true => Err(ErrorCode::XMinioAdminBucketQuotaExceeded.into()),
@@ -129,7 +203,7 @@ impl<'a> QuotaReservation<'a> {
             if is_used {
                 let current = unscanned.written.range(now..).next();
                 let end = current.map_or(now + INTERVAL, |(end, _)| *end);
-                *unscanned.written.entry(end).or_default() += size;
+                *unscanned.written.entry(end).or_default() += size.saturating_sub(self.freed);
             }
         }
     }
@@ -151,6 +225,7 @@ mod tests {
 
     use cluster_state::{Command, State};
 
+    use super::WriteSize::{Object, Part};
     use super::*;
 
     const QUOTA: u64 = 100;
@@ -188,7 +263,7 @@ mod tests {
     }
 
     fn fits(quotas: &Quotas, bucket: &Bucket, size: u64) -> bool {
-        match quotas.reserve(bucket, size) {
+        match quotas.reserve(bucket, Object(size), 0) {
             Ok(_) => true,
             Err(error) => {
                 assert_eq!(error.code, ErrorCode::XMinioAdminBucketQuotaExceeded);
@@ -203,7 +278,7 @@ mod tests {
         let bucket = bucket(Some(QUOTA));
         assert!(fits(&quotas, &bucket, QUOTA), "the exact quota fits");
         assert!(!fits(&quotas, &bucket, QUOTA + 1));
-        let first = quotas.reserve(&bucket, 60).unwrap();
+        let first = quotas.reserve(&bucket, Object(60), 0).unwrap();
         assert!(!fits(&quotas, &bucket, 41), "in-flight writes count");
         drop(first);
         assert!(
@@ -218,7 +293,7 @@ mod tests {
     fn recent_write_counts_until_scanned() {
         let (quotas, scanned, until) = quotas();
         let bucket = bucket(Some(QUOTA));
-        quotas.reserve(&bucket, 80).unwrap().finish(true);
+        quotas.reserve(&bucket, Object(80), 0).unwrap().finish(true);
         assert!(!fits(&quotas, &bucket, 21));
         scanned.store(80, Ordering::Relaxed);
         until.store(51, Ordering::Relaxed);
@@ -231,7 +306,7 @@ mod tests {
         let (bucket, body_complete) = (bucket(Some(QUOTA)), AtomicBool::new(false));
         let start = || {
             quotas
-                .reserve(&bucket, 60)
+                .reserve(&bucket, Object(60), 0)
                 .unwrap()
                 .start_write(&body_complete)
         };
@@ -253,6 +328,30 @@ mod tests {
         assert!(fits(&quotas, &bucket, 10) && !fits(&quotas, &bucket, 11));
         assert!(quotas.check_completion(&bucket, 70).is_ok());
         assert!(quotas.check_completion(&bucket, 71).is_err());
+    }
+
+    #[test]
+    fn overwrite_is_charged_only_for_its_growth() {
+        let ((quotas, scanned, _), bucket) = (quotas(), bucket(Some(QUOTA)));
+        scanned.store(70, Ordering::Relaxed);
+        assert!(quotas.reserve(&bucket, Object(91), 60).is_err());
+        let overwrite = quotas.reserve(&bucket, Object(80), 60).unwrap();
+        assert!(!fits(&quotas, &bucket, 1), "both count until the commit");
+        overwrite.finish(true);
+        assert!(fits(&quotas, &bucket, 10) && !fits(&quotas, &bucket, 11));
+        scanned.store(2 * QUOTA, Ordering::Relaxed);
+        assert!(quotas.reserve(&bucket, Object(80), 80).is_ok());
+        assert!(quotas.reserve(&bucket, Object(81), 80).is_err());
+    }
+
+    #[test]
+    fn parts_share_the_quota_of_the_replaced_object() {
+        let ((quotas, scanned, _), bucket) = (quotas(), bucket(Some(QUOTA)));
+        scanned.store(70, Ordering::Relaxed);
+        for _ in 0..2 {
+            quotas.reserve(&bucket, Part(45), 60).unwrap().finish(true);
+        }
+        assert!(quotas.reserve(&bucket, Part(1), 60).is_err());
     }
 
     #[test]

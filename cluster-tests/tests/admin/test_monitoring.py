@@ -96,6 +96,25 @@ def test_bucket_quota_is_enforced(server):
     assert_admin_error("NoSuchBucket", root.bucket_quota_set, "no-such-bucket", 1)
 
 
+def test_quota_does_not_count_the_object_that_a_write_replaces(server):
+    s3, bucket = server.client(), server.bucket()
+    admin(server).bucket_quota_set(bucket, 10 * KIB)
+    target, data = {"Bucket": bucket, "Key": "a"}, bytes(6 * KIB)
+    copy = {**target, "CopySource": f"{bucket}/a", "MetadataDirective": "REPLACE"}
+    s3.put_object(**target, Body=data)
+    s3.copy_object(**copy)
+    s3.put_object(**target, Body=data)
+    assert_error(QUOTA_EXCEEDED, s3.put_object, **target, Body=bytes(11 * KIB))
+    upload = {**target, "UploadId": s3.create_multipart_upload(**target)["UploadId"]}
+    retry_until_within_quota(s3.upload_part, **upload, PartNumber=1, Body=data)
+    parts = [{"PartNumber": 1, "ETag": s3.list_parts(**upload)["Parts"][0]["ETag"]}]
+    s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    assert_error(QUOTA_EXCEEDED, s3.copy_object, **copy)
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Suspended"})
+    s3.copy_object(**copy)
+
+
 def test_quota_commands_accept_mc_syntax(server):
     scenarios.quota_commands_accept_mc_syntax(server)
 
