@@ -8,6 +8,7 @@ mod error;
 mod expansion;
 mod inspect;
 mod legacy_format;
+mod minio_drive;
 mod pools;
 mod position_file;
 mod required_keys;
@@ -53,6 +54,7 @@ pub use error::DiscoveryError;
 pub use expansion::check_strength;
 pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
 pub use inspect::{INSPECT_TIMEOUT, run_parallel};
+pub(crate) use minio_drive::check_outside_minio;
 pub use pools::{has_fewer_pools, persist_pools};
 pub use required_keys::MissingKey;
 pub use rollback::{accept_stale_drive, demote_rolled_back, log_positions, reopen_rolled_back};
@@ -220,7 +222,7 @@ pub struct DriveDiscovery {
 /// Fails if the directories are unusable or contradict the configuration.
 pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, DiscoveryError> {
     let mut sets = configured_sets(&config.pools);
-    let mut dirs = inspect_dirs(&sets, node_id);
+    let mut dirs = inspect_dirs(&sets, node_id)?;
     let record = DeploymentRecord::load(config, dirs.iter().map(|dir| &dir.path));
     inspect::check_not_too_new(&dirs, record.deployment())?;
     let has_peers = config.nodes.len() > 1;

@@ -21,7 +21,9 @@ use types::DriveId;
 
 use crate::activation::propagate_admission;
 use crate::degraded::{self, drives_needed};
-use crate::discovery::{DirPolicy, EMPTY_DIR, MOUNT_MISSING, Topology, open_drive, random};
+use crate::discovery::{
+    DirPolicy, EMPTY_DIR, MOUNT_MISSING, Topology, check_outside_minio, open_drive, random,
+};
 use crate::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, close_in_background, identity_at};
 use crate::state_init::{ABANDONED_POOL_REASON, drive_entry, is_quorum_member};
 
@@ -328,8 +330,11 @@ impl DriveMonitor {
             return Err(POOL_PENDING.to_owned());
         }
         let path = handle.path().to_owned();
-        let inspected = run_on_thread(move || (inspect(&path), unsupported_fs(&path))).await;
-        let (found, fs_problem) = inspected.ok_or("failed to inspect the directory")?;
+        let inspected = run_on_thread(move || {
+            check_outside_minio(&path).map(|()| (inspect(&path), unsupported_fs(&path)))
+        })
+        .await;
+        let (found, fs_problem) = inspected.ok_or("failed to inspect the directory")??;
         if let PathState::TooNew(_, deployment) = found {
             if deployment != self.topology.deployment {
                 return Err("drive belongs to another deployment".to_owned());

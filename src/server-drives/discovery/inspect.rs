@@ -12,8 +12,8 @@ use server_config::Endpoint;
 use server_host::fs_check::{FsPolicy, unsupported_fs};
 use types::{DeploymentId, NodeId};
 
-use crate::discovery::DiscoveryError;
 use crate::discovery::sets::{SetLayout, find_position};
+use crate::discovery::{DiscoveryError, check_outside_minio};
 
 /// Time limit for inspecting a directory, so that a hung drive cannot block startup.
 pub const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,8 +71,11 @@ pub fn run_parallel<T: Send + 'static>(
         .collect()
 }
 
-/// Inspects all directories of a node in parallel.
-pub(super) fn inspect_dirs(sets: &[SetLayout<Endpoint>], node_id: NodeId) -> Vec<DriveDir> {
+/// Inspects all directories of a node in parallel. Fails if one is inside a drive of MinIO.
+pub(super) fn inspect_dirs(
+    sets: &[SetLayout<Endpoint>],
+    node_id: NodeId,
+) -> Result<Vec<DriveDir>, DiscoveryError> {
     let configured: Vec<(usize, usize, &Endpoint)> = (0..)
         .zip(sets)
         .flat_map(|(number, set)| {
@@ -85,13 +88,16 @@ pub(super) fn inspect_dirs(sets: &[SetLayout<Endpoint>], node_id: NodeId) -> Vec
     let inspect_job = |(.., endpoint): &(usize, usize, &Endpoint)| {
         let path = endpoint.path.clone();
         move || {
+            if let Err(found) = check_outside_minio(&path) {
+                return Err(DiscoveryError::Unusable { path, found });
+            }
             let has_mount_marker = matches!(BootstrapFile::Mounts.read(&path), Ok(Some(_)));
-            (
+            Ok((
                 inspect(&path),
                 inspect_unused(&path),
                 unsupported_fs(&path),
                 has_mount_marker,
-            )
+            ))
         }
     };
     let inspected = run_parallel(
@@ -100,8 +106,8 @@ pub(super) fn inspect_dirs(sets: &[SetLayout<Endpoint>], node_id: NodeId) -> Vec
     );
     let dir = |((set, index, endpoint), inspected): ((usize, usize, &Endpoint), Option<_>)| {
         let timed_out = (PathState::Unreadable(Errno::TIMEDOUT), None, None, false);
-        let (found, unused, fs_problem, has_mount_marker) = inspected.unwrap_or(timed_out);
-        DriveDir {
+        let (found, unused, fs_problem, has_mount_marker) = inspected.unwrap_or(Ok(timed_out))?;
+        Ok(DriveDir {
             path: endpoint.path.clone(),
             pool: sets.get(set).map_or(0, |set| set.id.0),
             set,
@@ -112,7 +118,7 @@ pub(super) fn inspect_dirs(sets: &[SetLayout<Endpoint>], node_id: NodeId) -> Vec
             fs_problem,
             has_mount_marker,
             rejection: None,
-        }
+        })
     };
     configured.into_iter().zip(inspected).map(dir).collect()
 }
