@@ -74,17 +74,24 @@ impl TargetStatus {
         self.sending += other.sending;
     }
 
-    /// Describes a backlog that needs an administrator's attention.
+    /// Describes a backlog or a loss of events that needs an administrator's attention.
     pub fn warning(&self) -> Option<String> {
         let (arn, state) = (&self.arn, &self.state);
         let problem = match (self.is_full, self.overflow.as_str()) {
             (true, "drop") => "has a full backlog, and new events are dropped".to_owned(),
             (true, _) => "has a full backlog, and writes that it subscribes to fail".to_owned(),
-            _ if self.backlog == 0 || state == Self::ONLINE => return None,
-            _ => format!("is {state} and has undelivered events"),
+            _ if self.backlog > 0 && state != Self::ONLINE => {
+                format!("is {state} and has undelivered events")
+            }
+            _ if self.dropped > 0 => "has missed events".to_owned(),
+            _ => return None,
+        };
+        let dropped = match self.dropped {
+            0 => String::new(),
+            count => format!(" ({count} dropped since the last restart)"),
         };
         Some(format!(
-            "notification target {arn} {problem}; see `admin event status`"
+            "notification target {arn} {problem}{dropped}; see `admin event status`"
         ))
     }
 }

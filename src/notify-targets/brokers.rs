@@ -293,26 +293,7 @@ impl Format {
     }
 }
 
-enum NamespaceChange {
-    Replace,
-    Remove,
-    Keep,
-}
-
-impl Message {
-    /// Returns the event's effect on the entry of its object in the `namespace` format.
-    fn namespace_change(&self) -> NamespaceChange {
-        match self.event_name.as_str() {
-            // As in MinIO, a new delete marker does not remove the entry.
-            "s3:ObjectRemoved:Delete" => NamespaceChange::Remove,
-            // Reads are not ordered with changes, so they could restore a removed entry.
-            name if name.starts_with("s3:ObjectAccessed:") => NamespaceChange::Keep,
-            _ => NamespaceChange::Replace,
-        }
-    }
-
-    /// Returns the JSON document that databases store.
-    fn records(&self) -> Vec<u8> {
-        [br#"{"Records":["#.as_slice(), &self.record, b"]}"].concat()
-    }
+/// Returns the JSON document that databases store.
+fn records_document(record: &[u8]) -> Vec<u8> {
+    [br#"{"Records":["#, record, b"]}"].concat()
 }

@@ -31,6 +31,6 @@ mod webhook;
 
 pub use self::config::TargetConfig;
 pub use self::keys::{Kind, SettingKey};
-pub use self::message::{Message, SendError};
+pub use self::message::{Message, NamespaceChange, SendError};
 pub use self::target::Target;
 pub use self::values::SettingError;

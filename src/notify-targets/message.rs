@@ -14,6 +14,32 @@ pub struct Message {
     pub event_time: String,
     /// The JSON object of one element of `Records` in an S3 event.
     pub record: Bytes,
+    /// The effect on a target with the `namespace` format.
+    pub namespace: NamespaceChange,
+}
+
+/// An event's effect on the entry of its object in the `namespace` format.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NamespaceChange {
+    /// Stores this record, which describes the current version.
+    Replace(Bytes),
+    /// Removes the entry.
+    Remove,
+    /// Leaves the entry as it is.
+    Keep,
+}
+
+impl NamespaceChange {
+    /// Returns the effect of an event, given that no other version is current after it.
+    pub fn of_event(event_name: &str, record: &Bytes) -> Self {
+        match event_name {
+            // As in MinIO, a new delete marker does not remove the entry.
+            "s3:ObjectRemoved:Delete" => Self::Remove,
+            // Reads are not ordered with changes, so they could restore a removed entry.
+            name if name.starts_with("s3:ObjectAccessed:") => Self::Keep,
+            _ => Self::Replace(record.clone()),
+        }
+    }
 }
 
 impl Message {

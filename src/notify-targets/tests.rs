@@ -38,6 +38,7 @@ fn messages(keys: &[&str]) -> Vec<Message> {
         key: (*key).to_owned(),
         event_time: "2027-01-01T00:00:00.000Z".to_owned(),
         record: format!(r#"{{"n":{number}}}"#).into(),
+        namespace: crate::NamespaceChange::Keep,
     };
     keys.iter().enumerate().map(message).collect()
 }

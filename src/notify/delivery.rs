@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::decide::{delivery_outcomes, outage};
 use crate::event::Event;
 use crate::record::Renderer;
 
@@ -126,16 +127,6 @@ impl Courier {
     }
 }
 
-/// Returns the reason if the whole batch must be retried.
-fn outage(results: &[Result<(), SendError>]) -> Option<&String> {
-    let mut reasons = results.iter().map(|result| match result {
-        Err(SendError::Unavailable(reason) | SendError::Refused(reason)) => Some(reason),
-        Ok(()) | Err(SendError::Rejected(_)) => None,
-    });
-    let first = reasons.next().flatten();
-    first.filter(|_| reasons.all(|reason| reason.is_some()))
-}
-
 impl QueueConsumer for Courier {
     fn limits(&self) -> DeliveryLimits {
         DeliveryLimits {
@@ -158,25 +149,7 @@ impl QueueConsumer for Courier {
                     |event| batch.push(self.renderer.message(&event, *bucket, key.as_str()));
                 decoded.push(Event::decode(&payload[..]).map(render));
             }
-            let results = self.send(&batch).await;
-            let (is_outage, mut results) = (outage(&results).is_some(), results.into_iter());
-            let outcome = |decoded: Result<(), prost::DecodeError>| {
-                let corrupt = |error| SendError::Rejected(format!("corrupt event: {error}"));
-                Some(
-                    match decoded.map_or_else(|it| Some(Err(corrupt(it))), |()| results.next())? {
-                        Ok(()) => DeliveryOutcome::Delivered,
-                        Err(SendError::Rejected(reason)) => DeliveryOutcome::Rejected(reason),
-                        Err(SendError::Unavailable(reason)) if is_outage => {
-                            DeliveryOutcome::Unavailable(reason)
-                        }
-                        // The target is up, and this event must not delay others.
-                        Err(SendError::Unavailable(reason) | SendError::Refused(reason)) => {
-                            DeliveryOutcome::Retry(reason)
-                        }
-                    },
-                )
-            };
-            decoded.into_iter().map_while(outcome).collect()
+            delivery_outcomes(decoded, self.send(&batch).await)
         })
     }
 }

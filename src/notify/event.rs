@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 
 use s3_types::EventName;
-use store::{Change, ChangeKind, ChangeOrigin, EventContext, ObjectMetadata};
+use store::{Change, ChangeOrigin, CurrentVersion, EventContext, ObjectMetadata};
 use types::{
-    BucketId, ByteRange, RecordHeader, SequenceNumber, StorageClass, Timestamp, VersionId,
+    BucketId, ByteRange, RecordHeader, RecordKind, SequenceNumber, StorageClass, Timestamp,
+    VersionId,
 };
+
+use crate::decide::event_name;
 
 /// Something that happened to a bucket or an object.
 #[derive(Clone, Copy)]
@@ -41,27 +44,9 @@ impl<'a> Occurrence<'a> {
         }
     }
 
-    /// Describes a change. As in MinIO, replicated and migrated writes are not events.
+    /// Describes a change, unless it has no event.
     pub(crate) fn of_change(change: &Change<'a>, bucket: &'a str) -> Option<Self> {
-        if !matches!(
-            change.context.origin,
-            ChangeOrigin::Client | ChangeOrigin::Lifecycle
-        ) {
-            return None;
-        }
-        let name = match (change.kind, change.context.operation.as_str()) {
-            (ChangeKind::Created, "PostObject") => EventName::Post,
-            (ChangeKind::Created, "CopyObject") => EventName::Copy,
-            (ChangeKind::Created, "CompleteMultipartUpload") => EventName::CompleteMultipartUpload,
-            (ChangeKind::Created, _) => EventName::Put,
-            (ChangeKind::TagsChanged, "DeleteObjectTagging") => EventName::DeleteTagging,
-            (ChangeKind::TagsChanged, _) => EventName::PutTagging,
-            (ChangeKind::RetentionChanged, _) => EventName::PutRetention,
-            (ChangeKind::LegalHoldChanged, _) => EventName::PutLegalHold,
-            (ChangeKind::DeleteMarkerCreated, _) => EventName::DeleteMarkerCreated,
-            (ChangeKind::VersionDeleted, _) => EventName::Delete,
-            (ChangeKind::ReplicationRequested(_), _) => return None,
-        };
+        let name = event_name(change.kind, change.context)?;
         Some(Self {
             name,
             bucket: (bucket, change.bucket),
@@ -115,9 +100,41 @@ pub(crate) struct Event {
     /// The length of a read's response.
     #[prost(uint64, optional, tag = "15")]
     pub(crate) content_length: Option<u64>,
+    /// Whether the change left the current version as it was. For the `namespace` format.
+    #[prost(bool, tag = "16")]
+    pub(crate) is_noncurrent: bool,
+    /// Describes the version that a deletion made current. For the `namespace` format.
+    #[prost(message, optional, boxed, tag = "17")]
+    pub(crate) promoted: Option<Box<Event>>,
 }
 
 impl Event {
+    /// Creates the event of a change, including its effect on the current version.
+    pub(crate) fn of_change(
+        occurrence: &Occurrence<'_>,
+        change: &Change<'_>,
+        now: Timestamp,
+    ) -> Self {
+        let mut event = Self::new(occurrence, change.context, now);
+        event.is_noncurrent = *change.current == CurrentVersion::Unchanged;
+        if let CurrentVersion::Promoted(version) = change.current {
+            let (header, metadata) = &**version;
+            let (name, metadata) = match header.kind {
+                RecordKind::DeleteMarker => (EventName::DeleteMarkerCreated, None),
+                _ => (EventName::Put, Some(metadata)),
+            };
+            // It has the sequencer of the deletion, so that it does not count as a late duplicate.
+            let promoted = Occurrence {
+                name,
+                header: Some(header),
+                metadata,
+                ..*occurrence
+            };
+            event.promoted = Some(Box::new(Self::new(&promoted, change.context, now)));
+        }
+        event
+    }
+
     pub(crate) fn new(occurrence: &Occurrence<'_>, context: &EventContext, now: Timestamp) -> Self {
         let version = occurrence.header.map(|header| header.version);
         let version = version.filter(|version| *version != VersionId::Null);

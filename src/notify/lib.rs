@@ -7,6 +7,7 @@
 //! # Invariants
 //!
 //! - Whether an event is queued depends only on the bucket's rules, never on the node's settings.
+//! - A target fails a write only with `queue_overflow=reject`, and never a lock change.
 //! - A queued event is discarded only by an administrator, or if its target can never accept it.
 //! - Events of reads and of buckets, and all events for [`Listeners`], are kept only in memory.
 //!
@@ -20,6 +21,7 @@
 //! assert!(name.is_some());
 //! ```
 
+mod decide;
 mod delivery;
 mod event;
 mod listeners;

@@ -22,6 +22,7 @@ use store::{
 use tokio::time::{sleep, timeout};
 use types::BucketId;
 
+use crate::decide::{backlog_limit, matching_targets, may_use_namespace, target_names};
 use crate::delivery::{Counters, Courier};
 use crate::event::{Event, Occurrence};
 use crate::listeners::Listeners;
@@ -242,7 +243,7 @@ impl Notifier {
         let event = || Event::new(occurrence, &context(), self.cluster_state.now());
         let render = || self.renderer.line(&event(), bucket, key);
         self.listeners.publish(occurrence, render);
-        for id in matching_targets(rules, occurrence) {
+        for id in matching_targets(rules, occurrence.name, key) {
             if let Some(target) = self.targets.read().get(&id) {
                 match target.courier() {
                     Some(it) => it.send_best_effort(self.renderer.message(&event(), bucket, key)),
@@ -349,6 +350,12 @@ impl QueueRules for Notifier {
         })
     }
 
+    fn needs_current_version(&self, bucket: BucketId) -> bool {
+        let state = self.cluster_state.view();
+        let bucket = state.buckets.by_id(bucket);
+        bucket.is_some_and(|(_, bucket)| may_use_namespace(bucket.notification_rules()))
+    }
+
     fn entries_for(&self, change: &Change<'_>) -> Vec<NewEntry> {
         let state = self.cluster_state.view();
         let Some((name, bucket)) = state.buckets.by_id(change.bucket) else {
@@ -359,16 +366,17 @@ impl QueueRules for Notifier {
         };
         let mut payload: Option<Bytes> = None;
         let encode = || {
-            Event::new(&occurrence, change.context, self.cluster_state.now())
+            Event::of_change(&occurrence, change, self.cluster_state.now())
                 .encode_to_vec()
                 .into()
         };
+        let configured = |target| Some(self.targets.read().get(&target)?.settings.limit);
         let entry = |target| NewEntry {
             target,
             payload: payload.get_or_insert_with(encode).clone(),
-            limit: (self.targets.read().get(&target)).map_or(DEFAULT_LIMIT, |it| it.settings.limit),
+            limit: backlog_limit(configured(target), occurrence.name),
         };
-        let targets = matching_targets(bucket.notification_rules(), &occurrence);
+        let targets = matching_targets(bucket.notification_rules(), occurrence.name, change.key);
         targets.into_iter().map(entry).collect()
     }
 
@@ -386,23 +394,6 @@ impl QueueRules for Notifier {
     fn target_name(&self, target: TargetId) -> Option<String> {
         Some(self.name(target)?.to_arn(&self.renderer.region.read()))
     }
-}
-
-/// Returns each target that a rule selects the event for, once.
-fn matching_targets(rules: &[NotificationRule], occurrence: &Occurrence<'_>) -> Vec<TargetId> {
-    let matches = |rule: &&NotificationRule| rule.filter.matches(occurrence.name, occurrence.key);
-    let names = target_names(rules.iter().filter(matches));
-    let mut ids: Vec<TargetId> = names.map(|name| name.queue_id()).collect();
-    ids.sort_unstable();
-    ids.dedup();
-    ids
-}
-
-fn target_names<'a>(
-    rules: impl IntoIterator<Item = &'a NotificationRule>,
-) -> impl Iterator<Item = TargetName> {
-    let rules = rules.into_iter();
-    rules.filter_map(|rule| TargetName::parse_arn(&rule.arn))
 }
 
 /// Returns the bucket and the target of every rule.

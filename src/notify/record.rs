@@ -10,6 +10,7 @@ use s3_types::Owner;
 use serde::Serialize;
 use types::{BucketId, Etag, Timestamp};
 
+use crate::decide::namespace_change;
 use crate::event::Event;
 
 /// The bytes that are escaped in a record's key. A space becomes `+`.
@@ -122,11 +123,14 @@ impl Renderer {
         let encoded: String = pieces
             .map(|it| if it == "%20" { "+" } else { it })
             .collect();
+        let render = |event: &Event| self.record(event, (bucket, key), &encoded).into();
+        let record = render(event);
         Message {
             event_name: event.name.clone(),
             key: format!("{}/{key}", event.bucket),
             event_time: event_time(event),
-            record: self.record(event, (bucket, key), &encoded).into(),
+            namespace: namespace_change(event, &record, render),
+            record,
         }
     }
 

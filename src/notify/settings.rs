@@ -9,17 +9,19 @@ use crate::name::TargetName;
 pub const LIMIT_KEY: &str = "queue_limit";
 
 /// The setting that every kind of target has in addition to its own.
+///
+/// Its default is empty rather than `drop`, because setting it also allows a small `queue_limit`.
 pub const OVERFLOW_KEY: SettingKey = SettingKey {
     name: "queue_overflow",
-    default: "reject",
+    default: "",
     kind: "reject|drop",
-    description: "at queue_limit, reject the writes that match a rule, or drop their events",
+    description: "at queue_limit, drop new events (the default), or reject the writes that cause them",
 };
 
 /// The limit of a target without valid settings for it.
 pub(crate) const DEFAULT_LIMIT: BacklogLimit = BacklogLimit {
     entries_max: 100_000,
-    when_full: WhenFull::Refuse,
+    when_full: WhenFull::Drop,
 };
 
 /// What a node's variables and the stored settings specify for one target.
@@ -41,10 +43,8 @@ impl TargetSettings {
         // Leaving out the limit makes `config` compare equal if only the limit changes.
         let without_limit = |key: &str| lookup(key).filter(|_| key != LIMIT_KEY);
         let config = TargetConfig::parse(name.kind, &without_limit);
-        let (config, limit) = match parse_limit(lookup) {
-            Ok(limit) => (config, limit),
-            Err(error) => (Err(error), DEFAULT_LIMIT),
-        };
+        let (limit, error) = parse_limit(lookup);
+        let config = error.map_or(config, Err);
         let defining_keys = ["enable", name.kind.endpoint_key()];
         Self {
             is_defined: defining_keys.into_iter().any(|key| lookup(key).is_some()),
@@ -55,23 +55,80 @@ impl TargetSettings {
     }
 }
 
-fn parse_limit(lookup: &dyn Fn(&str) -> Option<String>) -> Result<BacklogLimit, SettingError> {
+/// Returns the limit and the first invalid setting, whose default applies instead.
+fn parse_limit(lookup: &dyn Fn(&str) -> Option<String>) -> (BacklogLimit, Option<SettingError>) {
+    let value = |key| lookup(key).filter(|text| !text.is_empty());
     let invalid = |key, expected| SettingError {
         key,
         problem: format!("must be {expected}"),
     };
-    let entries_max = match lookup(LIMIT_KEY).map(|text| text.parse()) {
-        None | Some(Ok(0)) => DEFAULT_LIMIT.entries_max,
-        Some(Ok(count)) => count,
-        Some(Err(_)) => return Err(invalid(LIMIT_KEY, "a number of events")),
+    let count = value(LIMIT_KEY).map_or(Ok(0), |text| text.parse::<u64>());
+    let count = count.map_err(|_| invalid(LIMIT_KEY, "a number of events"));
+    let policy = match value(OVERFLOW_KEY.name).as_deref() {
+        None => Ok(None),
+        Some("reject") => Ok(Some(WhenFull::Refuse)),
+        Some("drop") => Ok(Some(WhenFull::Drop)),
+        Some(_) => Err(invalid(OVERFLOW_KEY.name, "reject or drop")),
     };
-    let when_full = match lookup(OVERFLOW_KEY.name).as_deref() {
-        None | Some("reject") => WhenFull::Refuse,
-        Some("drop") => WhenFull::Drop,
-        Some(_) => return Err(invalid(OVERFLOW_KEY.name, "reject or drop")),
+    let chosen = policy.clone().unwrap_or_default();
+    let entries_max = match count {
+        Ok(0) | Err(_) => DEFAULT_LIMIT.entries_max,
+        Ok(count) if chosen.is_some() => count,
+        // Settings for MinIO often have a limit such as 10, which any burst of writes exceeds.
+        Ok(count) => count.max(DEFAULT_LIMIT.entries_max),
     };
-    Ok(BacklogLimit {
-        entries_max,
-        when_full,
-    })
+    let when_full = chosen.unwrap_or(DEFAULT_LIMIT.when_full);
+    (
+        BacklogLimit {
+            entries_max,
+            when_full,
+        },
+        count.and(policy).err(),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use WhenFull::{Drop, Refuse};
+
+    use super::*;
+
+    /// Returns the limit, the policy and the invalid key.
+    fn parse(settings: &str) -> (u64, WhenFull, Option<&'static str>) {
+        let lookup = |key: &str| {
+            let mut pairs = settings.split(' ').filter_map(|it| it.split_once('='));
+            Some(pairs.find(|it| it.0 == key)?.1.to_owned())
+        };
+        let name = TargetName::parse_arn("arn:minio:sqs::a:webhook").unwrap();
+        let TargetSettings { limit, config, .. } = TargetSettings::parse(name, &lookup);
+        (
+            limit.entries_max,
+            limit.when_full,
+            config.err().map(|it| it.key),
+        )
+    }
+
+    #[test]
+    fn small_limit_applies_only_with_an_explicit_policy() {
+        for (settings, limit, policy) in [
+            ("", 100_000, Drop),
+            ("queue_limit=10", 100_000, Drop),
+            ("queue_limit=10 queue_overflow=", 100_000, Drop),
+            ("queue_limit=100001", 100_001, Drop),
+            ("queue_limit=10 queue_overflow=drop", 10, Drop),
+            ("queue_limit=10 queue_overflow=reject", 10, Refuse),
+            ("queue_limit=0 queue_overflow=reject", 100_000, Refuse),
+            ("enable=off queue_overflow=reject", 100_000, Refuse),
+        ] {
+            assert_eq!(parse(settings), (limit, policy, None), "{settings}");
+        }
+    }
+
+    #[test]
+    fn invalid_setting_does_not_reset_the_other() {
+        let parsed = parse("queue_limit=-1 queue_overflow=reject");
+        assert_eq!(parsed, (100_000, Refuse, Some("queue_limit")));
+        let parsed = parse("queue_limit=200000 queue_overflow=block");
+        assert_eq!(parsed, (200_000, Drop, Some("queue_overflow")));
+    }
 }

@@ -10,6 +10,8 @@ import pytest
 from harness import Server, assert_equal, wait_until
 from harness.brokers import PASSWORD, Kafka, Nats, Postgres, Redis
 from harness.cli import ALIAS, client
+from harness.events import wait_for_status
+from harness.lifecycle import put_rules, rule
 
 DELIVERY_SECONDS = 180
 
@@ -129,6 +131,31 @@ def test_namespace_follows_the_bucket(server, brokers, name):
         s3.delete_object(Bucket=bucket, Key="gone")
         s3.put_object(Bucket=bucket, Key="a b")
         wait_until("the entries change", lambda: list(broker.namespace(name)) == [f"{bucket}/a b"], DELIVERY_SECONDS)
+
+
+@pytest.mark.parametrize("kind", [Postgres, Redis])
+def test_namespace_entry_describes_the_current_version(server, brokers, name, kind):
+    broker, s3 = brokers(kind), server.client()
+    client(server)(*config_set(broker, name, {**broker.settings(name), "format": "namespace"}))
+    bucket = create_bucket(server, broker, name)
+    arn = s3.get_bucket_notification_configuration(Bucket=bucket)["QueueConfigurations"][0]["QueueArn"]
+    s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+    target = {"Bucket": bucket, "Key": "k"}
+
+    def entries_after(events):
+        wait_for_status(server, arn, sent=events)
+        return [entry["Records"][0]["s3"]["object"]["versionId"] for entry in broker.namespace(name).values()]
+
+    _, older, current = (s3.put_object(**target)["VersionId"] for _ in range(3))
+    put_rules(s3, bucket, rule("keep one", NoncurrentVersionExpiration={"NewerNoncurrentVersions": 1}))
+    assert entries_after(4) == [current]
+    s3.delete_bucket_lifecycle(Bucket=bucket)
+    s3.put_object_tagging(**target, VersionId=older, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+    assert entries_after(5) == [current]
+    marker = s3.delete_object(**target)["VersionId"]
+    for events, removed, expected in (7, marker, [current]), (8, current, [older]), (9, older, []):
+        s3.delete_object(**target, VersionId=removed)
+        assert entries_after(events) == expected
 
 
 def test_minio_variables_configure_a_target(brokers, name):

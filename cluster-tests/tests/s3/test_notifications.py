@@ -288,7 +288,7 @@ def test_hung_target_and_failing_key_block_no_other(server, receiver, new_target
 
 
 def test_bucket_that_fills_a_backlog_does_not_stop_other_buckets(server, new_target):
-    target = new_target("queue_limit=20")
+    target = new_target("queue_limit=20", "queue_overflow=reject")
     (s3, busy), (_, quiet) = (subscribed_bucket(server, event_rule(target.arn)) for _ in range(2))
     target.is_up = False
     for bucket, accepted in (busy, 20), (quiet, 2):
@@ -300,7 +300,7 @@ def test_bucket_that_fills_a_backlog_does_not_stop_other_buckets(server, new_tar
 
 
 def test_full_backlog_rejects_writes_or_counts_dropped_events(server, mc, new_target):
-    target = new_target("queue_limit=3")
+    target = new_target("queue_limit=3", "queue_overflow=reject")
     s3, bucket = subscribed_bucket(server, event_rule(target.arn, prefix="in/"))
     target.is_up = False
     for number in range(3):
@@ -321,6 +321,41 @@ def test_full_backlog_rejects_writes_or_counts_dropped_events(server, mc, new_ta
     target.is_up = True
     wait_for_status(server, target.arn, backlog=0, sent=4)
     assert len(target.records(bucket)) == 4
+    assert f"{target.arn} has missed events (1 dropped" in mc("admin", "info", ALIAS)
+
+
+def test_small_limit_without_a_policy_loses_no_write_expiry_or_event(server, mc, new_target):
+    target = new_target("queue_limit=2")
+    # Saving the displayed settings again must not select a policy.
+    shown = mc("admin", "config", "get", ALIAS, f"notify_webhook:{target.name}")
+    configure(mc, target, *shown.split()[1:])
+    assert not re.search(rf"{target.name} .*queue_overflow=\w", mc("admin", "config", "export", ALIAS))
+    s3, bucket = subscribed_bucket(server, event_rule(target.arn))
+    target.is_up = False
+    for key in "abcde":
+        s3.put_object(Bucket=bucket, Key=key)
+    put_rules(s3, bucket, rule("all", Expiration={"Date": PAST}))
+    wait_for_status(server, target.arn, backlog=10, queueLimit=100_000, overflow="drop")
+    target.is_up = True
+    wait_for_status(server, target.arn, sent=10, dropped=0)
+
+
+def test_lock_changes_pass_a_backlog_that_rejects_writes(server, new_target):
+    target = new_target("queue_limit=2", "queue_overflow=reject")
+    s3, bucket = subscribed_bucket(server, event_rule(target.arn), ObjectLockEnabledForBucket=True)
+    target.is_up = False
+    s3.put_object(Bucket=bucket, Key="k")
+    for status in "OFF", "ON":
+        s3.put_object_legal_hold(Bucket=bucket, Key="k", LegalHold={"Status": status})
+    s3.put_object_retention(Bucket=bucket, Key="k", Retention={"Mode": "GOVERNANCE", "RetainUntilDate": FUTURE})
+    assert_error("ServiceUnavailable", s3.put_object, Bucket=bucket, Key="rejected")
+    wait_for_status(server, target.arn, backlog=2, dropped=2)
+
+
+def test_rule_may_name_replication_events(server, receiver):
+    s3, bucket = subscribed_bucket(server, event_rule(receiver.arn, ["s3:Replication:*", *CHANGES]))
+    s3.put_object(Bucket=bucket, Key="k")
+    assert summarize(receiver.wait_for(bucket, 1)) == [("Put", "k")]
 
 
 def test_limits_apply_on_a_node_without_the_variables_of_the_target(receiver):
@@ -333,6 +368,7 @@ def test_limits_apply_on_a_node_without_the_variables_of_the_target(receiver):
         for key in "ab":
             s3.put_object(Bucket=bucket, Key=key)
         wait_for_status(server, receiver.arn.lower(), state="missing", backlog=1, dropped=1)
+        wait_until("the drop is logged", lambda: "dropped queue entries" in server.log.read_text(), 15)
 
 
 def test_target_starts_once_its_certificate_exists(receiver, tmp_path):

@@ -17,10 +17,10 @@ use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{
-    BrokerSettings, CLIENT_NAME, Connection, Dialer, Format, NamespaceChange, Protocol,
-    client_error,
+    BrokerSettings, CLIENT_NAME, Connection, Dialer, Format, Protocol, client_error,
+    records_document,
 };
-use crate::message::{Message, Outcome, SendError};
+use crate::message::{Message, NamespaceChange, Outcome, SendError};
 use crate::target::{CONNECT_TIMEOUT, with_timeout};
 use crate::tls::{SettingFile, TlsSettings};
 use crate::values::{Address, SettingError, Values, invalid};
@@ -235,16 +235,17 @@ impl Writer {
         let (mut labels, mut documents, mut removed) = (Vec::new(), Vec::new(), Vec::new());
         let Settings { table, format, .. } = &self.settings;
         for message in window {
-            match (format, message.namespace_change()) {
-                (Format::Access, _) => labels.push(&message.event_time),
-                (_, NamespaceChange::Replace) => labels.push(&message.key),
+            let (label, record) = match (format, &message.namespace) {
+                (Format::Access, _) => (&message.event_time, &message.record),
+                (_, NamespaceChange::Replace(record)) => (&message.key, record),
                 (_, NamespaceChange::Remove) => {
                     removed.push(&message.key);
                     continue;
                 }
                 (_, NamespaceChange::Keep) => continue,
-            }
-            documents.push(String::from_utf8_lossy(&message.records()).into_owned());
+            };
+            labels.push(label);
+            documents.push(String::from_utf8_lossy(&records_document(record)).into_owned());
         }
         let mut arrays: Vec<(&(dyn ToSql + Sync), Type)> =
             vec![(&labels, Type::TEXT_ARRAY), (&documents, Type::TEXT_ARRAY)];
@@ -296,7 +297,11 @@ impl Connection for Writer {
 }
 
 fn contains_nul(message: &Message) -> bool {
+    let record = match &message.namespace {
+        NamespaceChange::Replace(record) => record,
+        NamespaceChange::Remove | NamespaceChange::Keep => &message.record,
+    };
     // An escaped backslash does not start an escape sequence.
-    let record = String::from_utf8_lossy(&message.record).replace(r"\\", "_");
+    let record = String::from_utf8_lossy(record).replace(r"\\", "_");
     message.key.contains('\0') || record.contains(r"\u0000")
 }

@@ -9,10 +9,10 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 
 use super::{
-    BrokerSettings, Connection, Dialer, Format, NamespaceChange, Protocol, client_error,
-    parse_address,
+    BrokerSettings, Connection, Dialer, Format, Protocol, client_error, parse_address,
+    records_document,
 };
-use crate::message::{Message, Outcome};
+use crate::message::{Message, NamespaceChange, Outcome};
 use crate::tls::{IDENTITY_KEYS, TlsSettings};
 use crate::values::{Address, SettingError, Values, invalid};
 
@@ -79,10 +79,10 @@ impl Connection for Writer {
         Box::pin(async move {
             let (key, mut pipeline) = (&self.settings.key, redis::pipe());
             for message in window {
-                match (self.settings.format, message.namespace_change()) {
+                match (self.settings.format, &message.namespace) {
                     (Format::Access, _) => pipeline.rpush(key, access_entry(message)),
-                    (_, NamespaceChange::Replace) => {
-                        pipeline.hset(key, &message.key, message.records())
+                    (_, NamespaceChange::Replace(record)) => {
+                        pipeline.hset(key, &message.key, records_document(record))
                     }
                     (_, NamespaceChange::Remove) => pipeline.hdel(key, &message.key),
                     (_, NamespaceChange::Keep) => continue,

@@ -9,7 +9,7 @@ use std::error::Error;
 use std::io::{Write, stdin, stdout};
 use std::sync::Arc;
 
-use notify_targets::{Kind, Message, SendError, Target, TargetConfig};
+use notify_targets::{Kind, Message, NamespaceChange, SendError, Target, TargetConfig};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -64,10 +64,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
 fn to_message(payload: &Value) -> Message {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let record = &payload["Records"][0];
+    let (event_name, encoded) = (text(&payload["EventName"]), record.to_string().into());
     Message {
-        event_name: text(&payload["EventName"]),
+        namespace: NamespaceChange::of_event(&event_name, &encoded),
+        event_name,
         key: text(&payload["Key"]),
         event_time: text(&record["eventTime"]),
-        record: record.to_string().into(),
+        record: encoded,
     }
 }

@@ -52,7 +52,7 @@ export function Notifications() {
               </Notice>
             )}
             {targets.map((target) => (
-              <FullBacklog key={target.arn} target={target} />
+              <BacklogNotice key={target.arn} target={target} />
             ))}
             <StatusTable targets={targets} />
           </>
@@ -63,8 +63,15 @@ export function Notifications() {
   );
 }
 
-function FullBacklog({ target }: { target: TargetStatus }) {
-  if (!target.isFull) return null;
+function BacklogNotice({ target }: { target: TargetStatus }) {
+  if (!target.isFull && target.dropped === 0) return null;
+  if (!target.isFull) {
+    return (
+      <Notice tone="warning" title={`${target.arn} has missed events`}>
+        {plural(target.dropped, "event")} dropped since the last restart.
+      </Notice>
+    );
+  }
   return (
     <Notice tone="danger" title={`The backlog of ${target.arn} is full`}>
       {target.overflow === "drop"
