@@ -9,6 +9,7 @@ from playwright.sync_api import expect
 
 from harness import MIB, SECRET, body
 from harness.browser import VIEWPORTS
+from harness.cli import ALIAS, client
 from harness.iam import new_policy, new_user, statement
 from harness.object_browser import (
     Bucket,
@@ -19,6 +20,7 @@ from harness.object_browser import (
     listed_names,
     record_requests,
     unzip,
+    upload,
 )
 
 ONE_PIXEL_GIF = base64.b64decode("R0lGODlhAQABAIAAAAAAAP///yH5BAEAAAAALAAAAAABAAEAAAIBRAA7")
@@ -193,6 +195,72 @@ def test_versions_are_restored_undeleted_and_viewed_as_of_a_date(server, open_co
     console.field("Also delete all earlier versions").check()
     confirm_delete(console, bucket)
     assert bucket.version_keys() == ["plan-b"]
+
+
+def expect_delete_notice(console, name, text):
+    choose(console, f"Actions for {name}", "Delete")
+    expect(console.dialog).to_contain_text(text)
+    console.submit("Cancel")
+
+
+def test_undo_is_promised_only_for_keys_that_keep_versions(server, console, open_console):
+    bucket = Bucket(server, dict.fromkeys(["work/a", "docs/a", "log-1.tmp", "log-1.txt"], b"old"), versioned=True)
+    mc, path, promise = client(server), f"{ALIAS}/{bucket.name}", "you can undelete"
+    mc("version", "enable", path, "--excluded-prefixes", "work/a,l?g*.tmp")
+    browse(console, bucket)
+    for name, text in ("log-1.tmp", "l?g*.tmp is excluded"), ("log-1.txt", promise), ("docs", promise):
+        expect_delete_notice(console, name, text)
+    choose(console, "Actions for work", "Delete")
+    console.expect_text("work/a is excluded")
+    console.audit("delete-excluded")
+    confirm_delete(console, bucket)
+
+    for flags, text in (["--excluded-prefixes", "*/tmp/"], "*/tmp/ is"), (["--exclude-folders"], "Folder markers"):
+        mc("version", "enable", path, *flags)
+        expect_delete_notice(console, "docs", text)
+    rules = statement("Allow", ["s3:*"], "*"), statement("Deny", ["s3:GetBucketVersioning"], "*")
+    user, _ = new_user(server, new_policy(server, *rules))
+    restricted = open_console(server.console_url).sign_in(user, SECRET)
+    browse(restricted, bucket)
+    expect_delete_notice(restricted, "log-1.txt", "could not be read")
+    mc("version", "suspend", path)
+    expect_delete_notice(console, "log-1.txt", "Versioning is suspended")
+
+
+def test_replacing_an_excluded_key_warns_first(server, console):
+    bucket = Bucket(server, {"work": b"old", "other": b""}, versioned=True)
+    client(server)("version", "enable", f"{ALIAS}/{bucket.name}", "--excluded-prefixes", "work")
+    bucket.put("work", b"new")
+    browse(console, bucket, key="work", tab="versions")
+    console.click("Restore")
+    expect(console.dialog).to_contain_text("work is excluded")
+    console.submit("Cancel")
+    choose(console, "Actions for other", "Rename")
+    console.field("Replace existing objects").check()
+    console.expect_text("are kept as earlier versions")
+    console.fill("New name", "work")
+    console.expect_text("work is excluded")
+    console.submit("Cancel")
+    upload(console, {"work": b"uploaded"})
+    console.expect_text("work is excluded")
+    assert bucket.get("work") == b"new"
+
+
+def test_view_as_of_a_date_offers_no_action_on_current_objects(server, console):
+    bucket = Bucket(server, {"plan": b"good", "gone": b"", "docs/a": b""}, versioned=True)
+    bucket.s3.delete_object(Bucket=bucket.name, Key="gone")
+    deleted_at = bucket.s3.list_object_versions(Bucket=bucket.name)["DeleteMarkers"][0]["LastModified"]
+    bucket.put("plan", b"bad")
+    browse(console, bucket, asOf=deleted_at.isoformat(), deleted=1, key="gone", tab="versions")
+    console.expect_text("Delete marker")
+    expect_listing(console, "docs", "gone", "plan")
+    for name in "Folder actions", "Upload", "Download docs", "Download", "Share", "Undelete", "Undelete gone":
+        expect(console.page.get_by_role("button", name=name, exact=True)).to_have_count(0)
+    console.audit("as-of")
+    console.click("plan", "link")
+    assert download(console, "Download") == b"good"
+    console.click("Show current", "link")
+    expect(console.page.get_by_role("button", name="Folder actions")).to_be_visible()
 
 
 def test_move_keeps_a_source_that_it_could_not_copy(server, console):

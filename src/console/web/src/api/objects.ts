@@ -39,11 +39,6 @@ export async function listBuckets(signal?: AbortSignal) {
   }));
 }
 
-export async function isVersioningEnabled(bucket: string, signal?: AbortSignal): Promise<boolean> {
-  const { xml } = await s3("GET", { bucket, query: { versioning: "" }, signal });
-  return childText(xml, "Status") === "Enabled";
-}
-
 export async function getTags(target: Taggable, signal?: AbortSignal): Promise<Pair[]> {
   const action = target.key ? "s3:GetObjectTagging" : "s3:GetBucketTagging";
   try {

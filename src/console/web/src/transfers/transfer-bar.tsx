@@ -3,6 +3,7 @@ import { formatBytes, formatCount, plural, visible } from "../format";
 import { href } from "../router";
 import { Button, ErrorNotice, IconButton, Meter, Notice, Status } from "../ui";
 import { isActive, pauseUploads, removeUploads, resumeUploads, uploads } from "./queue";
+import { ReplaceWarning } from "./replace-warning";
 import type { Upload, UploadState } from "./upload";
 import "./transfers.css";
 
@@ -71,6 +72,13 @@ export function TransferBar({ showLink = false }) {
 function ConflictPrompt({ conflicts }: { conflicts: Upload[] }) {
   const [first, ...others] = conflicts;
   if (!first) return null;
+  // The holder of an upload link has no session with which to read the versioning state.
+  const targets = conflicts.map(({ target }) => target).filter(({ link }) => !link);
+  const buckets = new Set(targets.map(({ bucket }) => bucket));
+  const entriesIn = (bucket: string) =>
+    targets
+      .filter((it) => it.bucket === bucket)
+      .map(({ key }) => ({ kind: "object" as const, key }));
   const suffix = others.length > 0 ? " all" : "";
   const actions = (
     <>
@@ -87,6 +95,9 @@ function ConflictPrompt({ conflicts }: { conflicts: Upload[] }) {
       <Notice tone="warning" title={title} actions={actions}>
         {visible(first.target.key)}
         {others.length > 0 && ` and ${formatCount(others.length)} more`}
+        {[...buckets].map((bucket) => (
+          <ReplaceWarning key={bucket} bucket={bucket} entries={entriesIn(bucket)} />
+        ))}
       </Notice>
     </div>
   );

@@ -1,7 +1,8 @@
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import { type Pair, encodeTags, getTags, putTags } from "../../api/objects";
-import { childText, children, escapeXml } from "../../api/xml";
+import { parseVersioning } from "../../api/versioning";
+import { childText, escapeXml } from "../../api/xml";
 import { ALIAS, command, visible } from "../../format";
 import { useMay } from "../../session";
 import {
@@ -133,8 +134,7 @@ function Versioning({ bucket, status }: { bucket: string; status: string }) {
 
 /** Lists the keys that keep no versions. */
 function Exclusions({ bucket, xml }: { bucket: string; xml?: Element | null }) {
-  const prefixes = children(xml, "ExcludedPrefixes").map((it) => childText(it, "Prefix"));
-  const folders = childText(xml, "ExcludeFolders") === "true";
+  const { prefixes, folders } = parseVersioning(xml);
   const excluded = [...prefixes.map(visible), ...(folders ? ["folder markers"] : [])];
   return (
     <div class="intro">

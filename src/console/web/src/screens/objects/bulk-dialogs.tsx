@@ -8,10 +8,11 @@ import {
   type Selection,
 } from "../../api/bulk";
 import type { Entry } from "../../api/listing";
-import { isVersioningEnabled } from "../../api/objects";
+import { fetchVersioning, permanentLossReason } from "../../api/versioning";
 import { command, plural } from "../../format";
 import { navigate, route } from "../../router";
 import { session } from "../../session";
+import { ReplaceWarning } from "../../transfers/replace-warning";
 import { Checkbox, FormDialog, Notice, refreshQueries, TextField, toast, useQuery } from "../../ui";
 import { cliPath, displayName, parentOf, viewHref, withTrailingSlash } from "./paths";
 
@@ -56,13 +57,18 @@ export function DeleteDialog(selection: Selection) {
   const { bucket, entries } = selection;
   const [allVersions, setAllVersions] = useState(false);
   const [typed, setTyped] = useState("");
-  const versioning = useQuery((signal) => isVersioningEnabled(bucket, signal), []);
+  const versioning = useQuery((signal) => fetchVersioning(bucket, signal), []);
   const { run, progress } = useBulkOperation(
     (count) => `Deleted ${plural(count, allVersions ? "version" : "object")}`,
   );
 
-  const checking = versioning.data === undefined && !versioning.error;
-  const reversible = versioning.data && !allVersions;
+  const checking = !versioning.data;
+  const lossReason = versioning.data && permanentLossReason(versioning.data, entries);
+  const reversible = !lossReason && !allVersions;
+  const warning =
+    allVersions || versioning.data?.status === ""
+      ? "This cannot be undone."
+      : `${lossReason} Deleted objects may be lost permanently.`;
   const hasFolder = entries.some(({ kind }) => kind === "folder");
   const needsName = !checking && !reversible && (hasFolder || allVersions || entries.length > 1);
   const commands = entries.map(({ kind, key }) =>
@@ -86,9 +92,7 @@ export function DeleteDialog(selection: Selection) {
       {!checking && (
         <Notice tone={reversible ? "info" : "danger"}>
           {hasFolder && "Folders are deleted with all their contents. "}
-          {reversible
-            ? "Versioning is enabled, so you can undelete the objects."
-            : "This cannot be undone."}
+          {reversible ? "Versioning is enabled, so you can undelete the objects." : warning}
         </Notice>
       )}
       <Checkbox
@@ -104,7 +108,7 @@ export function DeleteDialog(selection: Selection) {
   );
 }
 
-/** Returns the form properties and the progress indicator for a copy or move. */
+/** Returns the form properties, the overwrite warning and the progress indicator for a copy or move. */
 function useCopy(selection: Selection, plan: CopyPlan, pastTense: string) {
   const { run, progress } = useBulkOperation((count) => `${pastTense} ${plural(count, "object")}`);
   const onSubmit = () =>
@@ -125,7 +129,13 @@ function useCopy(selection: Selection, plan: CopyPlan, pastTense: string) {
       cliPath(plan.targetBucket, plan.targetKey(key)),
     ),
   );
-  return { form: { onSubmit, command: commands.join("\n") }, progress };
+  const targets = selection.entries.map(({ kind, key }) => ({ kind, key: plan.targetKey(key) }));
+  const warning = plan.overwrite && plan.targetBucket && (
+    <Notice tone="warning">
+      <ReplaceWarning bucket={plan.targetBucket} entries={targets} />
+    </Notice>
+  );
+  return { form: { onSubmit, command: commands.join("\n") }, warning, progress };
 }
 
 export function CopyDialog({
@@ -138,7 +148,7 @@ export function CopyDialog({
   const [overwrite, setOverwrite] = useState(false);
   const targetKey = (key: string) =>
     withTrailingSlash(targetFolder === "/" ? "" : targetFolder) + key.slice(prefix.length);
-  const { form, progress } = useCopy(
+  const { form, warning, progress } = useCopy(
     selection,
     { targetBucket, targetKey, overwrite, deleteSource: move },
     move ? "Moved" : "Copied",
@@ -166,6 +176,7 @@ export function CopyDialog({
         onChange={setTargetFolder}
       />
       <Checkbox label="Replace existing objects" checked={overwrite} onChange={setOverwrite} />
+      {warning}
       {progress}
     </FormDialog>
   );
@@ -178,7 +189,7 @@ export function RenameDialog({ bucket, entry }: { bucket: string; entry: Entry }
   const isFolder = entry.kind === "folder";
   const renamed = parent + (isFolder ? withTrailingSlash(name) : name);
   const targetKey = (key: string) => renamed + key.slice(entry.key.length);
-  const { form, progress } = useCopy(
+  const { form, warning, progress } = useCopy(
     { bucket, entries: [entry] },
     { targetBucket: bucket, targetKey, overwrite, deleteSource: true },
     "Renamed",
@@ -198,6 +209,7 @@ export function RenameDialog({ bucket, entry }: { bucket: string; entry: Entry }
         onChange={setName}
       />
       <Checkbox label="Replace existing objects" checked={overwrite} onChange={setOverwrite} />
+      {warning}
       {progress}
     </FormDialog>
   );

@@ -45,7 +45,11 @@ const METADATA_PREFIX = "x-amz-meta-";
 const ENCRYPTION_NAMES: Record<string, string> = { AES256: "SSE-S3", "aws:kms": "SSE-KMS" };
 
 export function DetailsPanel({ object }: { object: ObjectRef }) {
-  const tab = TABS.find(({ id }) => id === route.value.query.tab) ?? TABS[0];
+  const { asOf, tab: tabId } = route.value.query;
+  // Requests without a version address the current object, which a view of the past must not do.
+  const historyOnly = asOf && !object.versionId;
+  const tabs = TABS.filter(({ id }) => !historyOnly || id === "versions");
+  const tab = tabs.find(({ id }) => id === tabId) ?? tabs[0]!;
   const panel = useRef<HTMLElement>(null);
   const opener = useRef(document.activeElement as HTMLElement | null);
   useLayoutEffect(() => panel.current?.focus(), []);
@@ -65,23 +69,26 @@ export function DetailsPanel({ object }: { object: ObjectRef }) {
         <h2 class="grow">{displayName(object.key)}</h2>
         <IconButton icon={X} label="Close details" onClick={close} />
       </div>
-      <div class="row">
-        <Button icon={Download} onClick={() => downloadObject(object)}>
-          Download
-        </Button>
-        <Button icon={Link} onClick={() => openDialog(<ShareDialog target={object} />)}>
-          Share
-        </Button>
-        <CopyButton text={`s3://${object.bucket}/${object.key}`} label="Copy S3 URI" />
-      </div>
+      {!historyOnly && (
+        <div class="row">
+          <Button icon={Download} onClick={() => downloadObject(object)}>
+            Download
+          </Button>
+          <Button icon={Link} onClick={() => openDialog(<ShareDialog target={object} />)}>
+            Share
+          </Button>
+          {!asOf && <CopyButton text={`s3://${object.bucket}/${object.key}`} label="Copy S3 URI" />}
+        </div>
+      )}
       {object.versionId && (
         <Notice tone="info">
-          You are viewing one version. <a href={viewHref({ version: undefined })}>Show current</a>
+          You are viewing one version.{" "}
+          <a href={viewHref({ version: undefined, asOf: undefined })}>Show current</a>
         </Notice>
       )}
       <Tabs
         label="Details"
-        items={TABS.map(({ id, label }) => ({
+        items={tabs.map(({ id, label }) => ({
           label,
           href: viewHref({ tab: id }),
           active: id === tab.id,

@@ -48,7 +48,7 @@ export function Objects() {
     <div class="page objects-page stack">
       <header class="page-header">
         <PathBar folder={folder} query={{ deleted, asOf }} />
-        <FolderActions folder={folder} />
+        <FolderActions folder={folder} historical={Boolean(asOf)} />
       </header>
       <div class="objects-panes">
         <FolderContents key={`${bucket}/${prefix}`} folder={folder} />
@@ -59,12 +59,12 @@ export function Objects() {
           />
         )}
       </div>
-      <DropTarget folder={folder} />
+      {!asOf && <DropTarget folder={folder} />}
     </div>
   );
 }
 
-function FolderActions({ folder }: { folder: FolderRef }) {
+function FolderActions({ folder, historical }: { folder: FolderRef; historical: boolean }) {
   const { bucket } = folder;
   const connect = async () => {
     const { ConnectDialog } = await import("../bucket/connect");
@@ -76,6 +76,15 @@ function FolderActions({ folder }: { folder: FolderRef }) {
       <Button icon={Plug} onClick={() => runAction(connect)}>
         Connect
       </Button>
+      {!historical && <CurrentFolderActions folder={folder} />}
+    </div>
+  );
+}
+
+/** The actions on the current objects of a folder, which a view of the past must not offer. */
+function CurrentFolderActions({ folder }: { folder: FolderRef }) {
+  return (
+    <>
       <Button variant="primary" icon={Upload} onClick={() => pickAndUpload(folder)}>
         Upload
       </Button>
@@ -95,7 +104,7 @@ function FolderActions({ folder }: { folder: FolderRef }) {
           ...folderMenuItems(folder),
         ]}
       />
-    </div>
+    </>
   );
 }
 
@@ -170,7 +179,7 @@ function FolderContents({ folder }: { folder: FolderRef }) {
           />
         )}
       </Async>
-      {hasStatus(query.error, 403) && hasAccess(folder, "write") && (
+      {!asOf && hasStatus(query.error, 403) && hasAccess(folder, "write") && (
         <Empty icon={Upload} title="You can still upload">
           Drop files or folders here. Your policies do not allow this listing.
         </Empty>

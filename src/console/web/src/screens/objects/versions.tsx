@@ -3,8 +3,10 @@ import { useState } from "preact/hooks";
 import { s3 } from "../../api/client";
 import { copyObject } from "../../api/copy";
 import { type Entry, listVersionsOfKey } from "../../api/listing";
-import { isVersioningEnabled, type ObjectRef } from "../../api/objects";
+import type { ObjectRef } from "../../api/objects";
+import { fetchVersioning, permanentLossReason } from "../../api/versioning";
 import { command, formatBytes, formatDate } from "../../format";
+import { route } from "../../router";
 import { Async, Badge, Button, confirmAction, Empty, Menu, runAction, Time, toast } from "../../ui";
 import { downloadObject } from "./downloads";
 import { cliPath, displayName, viewHref } from "./paths";
@@ -36,10 +38,11 @@ async function restore(version: ObjectRef): Promise<void> {
     await copyObject(version, { bucket, key }, { overwrite: true });
     toast("Version restored");
   };
-  if (await isVersioningEnabled(bucket).catch(() => false)) return onSubmit();
+  const reason = permanentLossReason(await fetchVersioning(bucket), [{ kind: "object", key }]);
+  if (!reason) return onSubmit();
   confirmAction({
     title: "Restore version",
-    message: "Versioning may be suspended. Restoring then permanently replaces the null version.",
+    message: `${reason} Restoring may permanently replace the null version, which is usually the current content.`,
     submitLabel: "Restore",
     onSubmit,
   });
@@ -62,7 +65,8 @@ export function Versions({ object: { bucket, key } }: { object: ObjectRef }) {
             {truncated && <Button onClick={loadMore}>Show older versions</Button>}
             {entries.every(({ versionId }) => versionId === "null") && (
               <p class="small muted">
-                Earlier versions are kept only while the bucket has versioning enabled.
+                Earlier versions are kept only while versioning is enabled and does not exclude the
+                key.
               </p>
             )}
           </>
@@ -106,7 +110,7 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
         </div>
       </div>
       {latest && !isMarker && <Badge>Current</Badge>}
-      {latest && isMarker && (
+      {latest && isMarker && !route.value.query.asOf && (
         <Button busy={busy} onClick={() => run(() => undelete(bucket, key))}>
           Undelete
         </Button>

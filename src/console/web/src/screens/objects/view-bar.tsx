@@ -86,7 +86,9 @@ function AsOfDialog() {
     <FormDialog
       title="View as of a date"
       submitLabel="View"
-      onSubmit={() => changeView({ asOf: new Date(time).toISOString() })}
+      onSubmit={() =>
+        changeView({ asOf: new Date(time).toISOString(), key: undefined, version: undefined })
+      }
     >
       <TextField
         label="Local date and time"
