@@ -9,4 +9,5 @@ pub(crate) mod info;
 pub(crate) mod node_ca;
 pub(crate) mod pools;
 pub(crate) mod service;
+pub(crate) mod standby;
 pub(crate) mod update;

@@ -113,6 +113,14 @@ impl AdminContext {
             .unwrap_or(self.root_access_key())
     }
 
+    /// Returns whether the request comes from the primary site of this standby.
+    pub(crate) fn is_primary_site(&self) -> bool {
+        self.state
+            .sites
+            .primary_credential(self.access_key())
+            .is_some()
+    }
+
     /// Returns the current root access key.
     pub(crate) fn root_access_key(&self) -> &str {
         let root = self.state.root.as_ref();

@@ -350,6 +350,7 @@ fn authorize(
         Op::RotateRoot
         | Op::RotateNodeCa { .. }
         | Op::Cluster(ClusterOp::PreviewAbandon(_) | ClusterOp::AbandonPool(_)) => !is_root,
+        Op::Standby(op) => op.needs_root() && !is_root,
         _ => false,
     };
     if is_denied {
@@ -448,6 +449,7 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
         Op::Access(op) => op.handle(&ctx).await,
         Op::Links(op) => op.handle(&ctx).await,
         Op::Replication(op) => op.handle(&ctx).await,
+        Op::Standby(op) => op.handle(&ctx).await,
         Op::FaultMap(request) => request.handle(&ctx).await,
         Op::MetricsHistory(request) => request.handle(&ctx).await,
         Op::MasterKeys(op) => op.handle(&ctx).await,

@@ -45,6 +45,7 @@ pub mod pools;
 pub mod replication;
 pub mod service;
 pub mod speed_test;
+pub mod standby;
 pub mod update;
 
 use serde::de::DeserializeOwned;

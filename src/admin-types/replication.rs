@@ -51,6 +51,10 @@ pub struct BucketTarget {
     pub latency: Latency,
     /// Whether the server lacks MinIO's replication protocol. An extension of MinIO's API.
     pub plain_s3: bool,
+    /// The lowest number of versions that can be `FAILED`, as of the last scan. Also an extension.
+    pub failed_versions: u64,
+    /// Whether the target may keep versions whose deletion was to be replicated. Also an extension.
+    pub missed_deletions: bool,
 }
 
 /// The credential of a remote target. Responses omit the secrets.
@@ -251,6 +255,8 @@ pub struct ResyncTarget {
     pub failed_replication_size: u64,
     /// The number of versions examined. An extension of MinIO's API.
     pub scanned_count: u64,
+    /// The number of them that no rule sends to the target. Also an extension.
+    pub skipped_count: u64,
     /// The source bucket.
     pub bucket: String,
     /// The last key that was processed.
@@ -283,8 +289,12 @@ pub struct DiffEntry {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TargetStatus {
-    /// `PENDING`, `COMPLETED` or `FAILED`.
+    /// `PENDING`, `COMPLETED`, `FAILED` or, on request, `SKIPPED`.
     pub r_status: String,
+    /// Why the version is skipped: `no-rule`, `delete-marker`, `lifecycle`, `existing-object` or
+    /// `replica`. An extension of MinIO's API.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub reason: String,
 }
 
 /// A line of the response of `replication/mrf`: a version that failed recently.

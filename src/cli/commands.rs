@@ -27,6 +27,7 @@ mod retention;
 mod rm;
 mod selection;
 mod share;
+mod standby;
 mod support;
 mod tag;
 mod update;
@@ -139,7 +140,7 @@ pub(crate) enum Command {
     Mv(cp::CpArgs),
     /// Synchronize a folder, bucket or server to another.
     Mirror(mirror::MirrorArgs),
-    /// Migrate a MinIO deployment to Sarsen: users, bucket settings and all versions.
+    /// Migrate from MinIO to Sarsen, or back: users, bucket settings and all versions.
     Migrate(migrate::MigrateArgs),
     /// List the differences between two folders.
     Diff(diff::DiffArgs),
@@ -211,6 +212,9 @@ pub(crate) enum Command {
     /// Manage the replication of a bucket to other servers.
     #[command(subcommand)]
     Replicate(Box<replicate::ReplicateCommand>),
+    /// Keep a second site current, and fail over to it.
+    #[command(subcommand)]
+    Standby(Box<standby::StandbyCommand>),
     /// Manage batch key rotation jobs.
     #[command(subcommand)]
     Batch(batch::BatchCommand),
@@ -240,6 +244,7 @@ impl Command {
                 | Self::Mv(_)
                 | Self::Mirror(_)
                 | Self::Migrate(_)
+                | Self::Standby(_)
                 | Self::Rm(_)
                 | Self::Mb(_)
                 | Self::Rb(_)
@@ -310,6 +315,7 @@ impl Command {
             Self::Watch(watch) => watch.run(&session).await,
             Self::Batch(subcommand) => subcommand.run(&session).await,
             Self::Replicate(subcommand) => subcommand.run(&session).await,
+            Self::Standby(subcommand) => subcommand.run(&session).await,
             Self::Quota(subcommand) => subcommand.run(&session).await,
             Self::Ready(ready) => ready.run(&session).await,
             Self::Ping(ping) => ping.run(&session).await,

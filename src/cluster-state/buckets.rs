@@ -75,7 +75,8 @@ impl BucketSetting {
             | Self::PublicAccessBlock(_)
             | Self::Ownership(_)
             | Self::VersioningExclusions(_) => FormatLevel::OBJECT_LOCK,
-            Self::Notification(_) | Self::Replication(_) => FormatLevel::DATA_SERVICES,
+            Self::Notification(_) => FormatLevel::DATA_SERVICES,
+            Self::Replication(change) => change.required_level(),
         }
     }
 
@@ -97,12 +98,7 @@ impl BucketSetting {
         match self {
             Self::ObjectLock(config) => bucket.object_lock = Some(*config),
             Self::Lifecycle(rules) => bucket.lifecycle.clone_from(rules),
-            Self::Replication(change) => {
-                let mut replication = bucket.replication.take().unwrap_or_default();
-                replication.make_mut().apply(change);
-                let is_empty = *replication == Replication::default();
-                bucket.replication = (!is_empty).then_some(replication);
-            }
+            Self::Replication(change) => bucket.update_replication(|it| it.apply(change)),
             Self::Cors(rules) => bucket.cors.clone_from(rules),
             Self::Notification(rules) => bucket.notification.clone_from(rules),
             Self::PublicAccessBlock(block) => bucket.public_access_block = *block,
@@ -177,6 +173,13 @@ pub struct Bucket {
 }
 
 impl Bucket {
+    pub(crate) fn update_replication(&mut self, update: impl FnOnce(&mut Replication)) {
+        let mut replication = self.replication.take().unwrap_or_default();
+        update(replication.make_mut());
+        let is_empty = *replication == Replication::default();
+        self.replication = (!is_empty).then_some(replication);
+    }
+
     /// Returns the bucket's ID. A bucket that is deleted and created again gets a new one.
     pub fn id(&self) -> BucketId {
         BucketId::from_u64(self.id)
@@ -360,9 +363,13 @@ impl State {
             };
         }
         bucket.deleting = false;
+        let is_on_standby = bucket.standby_target().is_some();
         drop(bucket);
         if empty {
             self.buckets.remove(name);
+            if let Some(site) = self.sites.standby.as_mut().filter(|_| is_on_standby) {
+                site.deleted_buckets.insert(name.to_owned());
+            }
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ use crate::limits::{Limits, Principal};
 use crate::node_ca::NodeCa;
 use crate::pools::MigrationStats;
 use crate::settings::SettingsChange;
+use crate::sites::SiteChange;
 use crate::state::PositionedDrive;
 use crate::transport::MESSAGE_LEN_MAX;
 
@@ -222,6 +223,8 @@ pub enum Command {
     SetNodeCa(NodeCa),
     /// Replaces the rollout state with its direct successor.
     SetRollouts(Box<RolloutState>),
+    /// Changes the primary or the standby site.
+    Sites(SiteChange),
     /// Raises the format level; see
     /// [`ClusterState::raise_format_level`](crate::ClusterState::raise_format_level).
     #[non_exhaustive]
@@ -293,6 +296,7 @@ impl Command {
             | Self::RevokeSessionKeys
             | Self::SetNodeCa(_)
             | Self::SetRollouts(_)
+            | Self::Sites(_)
             | Self::RaiseFormatLevel { .. }
             | Self::AddSessionKey { .. } => self,
         }
@@ -328,6 +332,8 @@ impl Command {
     pub(crate) fn is_removal(&self) -> bool {
         match self {
             Self::BeginDeleteBucket { .. } | Self::EndDeleteBucket { .. } => true,
+            // These add a bounded amount per bucket, and a full state must not stop a failover.
+            Self::Sites(_) => true,
             Self::SetBucketTags { tags, .. } => tags.is_empty(),
             Self::SetBucketPolicy { policy, .. } => policy.is_none(),
             Self::SetBucketEncryption { encryption, .. } => encryption.is_none(),

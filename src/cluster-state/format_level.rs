@@ -73,6 +73,7 @@ impl Command {
             Self::SetBucketSetting { setting, .. } => setting.required_level(),
             Self::CreateBucketWithLock { .. } => FormatLevel::OBJECT_LOCK,
             Self::CreateBucketWithId { .. } => FormatLevel::RANDOM_IDS,
+            Self::Sites(_) => FormatLevel::STANDBY,
             Self::Pools(
                 PoolChange::Expand { .. }
                 | PoolChange::Drain { .. }

@@ -171,6 +171,17 @@ fn commands_of_level_3_apply_without_losing_a_field() {
 }
 
 #[test]
+fn commands_of_level_6_apply_without_losing_a_field() {
+    let state = apply_commands(5000, include_str!("golden/format-7/commands.jsonl"));
+    let sites = r#"{"sites":{"standby":{"deleted_buckets":["y"]},"primary":{"complete_ms":10}}}"#;
+    assert_preserves(&state, sites);
+    let bucket = r#"{"replication":{"standby":{"id":8001,"identity":"b","since_ms":7,
+        "rebuilt_resync":1,"missed":{"versions":3,"after_scan":3,"deletions":true},
+        "scan":{"is_routine":true}}}}"#;
+    assert_preserves(&state.buckets["copied"], bucket);
+}
+
+#[test]
 fn commands_of_level_5_apply_without_losing_a_field() {
     let state = apply_commands(4000, include_str!("golden/format-6/commands.jsonl"));
     let bucket = &state.buckets["random"];

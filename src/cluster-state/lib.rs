@@ -76,6 +76,7 @@ mod secret;
 mod session_keys;
 mod settings;
 mod shared;
+mod sites;
 mod size;
 mod snapshot;
 mod state;
@@ -113,12 +114,14 @@ pub use raft::SnapshotStats;
 pub use record_cipher::StateCipher;
 pub use recovery::{LocalRaftState, RecoveryCheckError, query_raft_status};
 pub use replication::{
-    ActiveRule, RemoteTarget, Replication, ReplicationChange, Resync, Scan, TargetConfig,
+    ActiveRule, MissedChanges, RemoteTarget, Replication, ReplicationChange, Resync, STANDBY_ARN,
+    Scan, TargetConfig,
 };
 pub use root::RootVotes;
 pub use secret::{ClusterSecret, Share};
 pub use session_keys::SessionKeys;
 pub use settings::{Revision, Settings, SettingsChange};
 pub use shared::{ChangeToken, Shared};
+pub use sites::{PreparedBucket, PrimarySite, SiteChange, Sites, StandbySite};
 pub use state::{DriveAssignment, Lease, PositionedDrive, State};
 pub use transport::{PeerRaftStatus, RaftTransport, RaftTransportError, TransportFuture};

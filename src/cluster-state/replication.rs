@@ -1,5 +1,6 @@
 //! A bucket's replication rules and remote targets, and the progress of their scans.
 
+use drive::FormatLevel;
 use s3_types::ReplicationRule;
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +9,29 @@ use crate::credential::Credential;
 
 /// Maximum number of remote targets of one bucket. Each adds a receipt to every version.
 const TARGETS_MAX: usize = 16;
+/// The ARN of the remote target that stands for the standby site.
+pub const STANDBY_ARN: &str = "arn:sarsen:standby";
+/// The rule of that target, which selects everything.
+const STANDBY_RULE: &ActiveRule = &ActiveRule {
+    rule: ReplicationRule {
+        id: String::new(),
+        enabled: true,
+        priority: 0,
+        prefix: String::new(),
+        tags: Vec::new(),
+        target: String::new(),
+        storage_class: None,
+        delete_markers: true,
+        deletes: true,
+        existing_objects: true,
+        replica_modifications: true,
+    },
+    since_ms: 0,
+};
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
 /// The outgoing replication of a bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +40,9 @@ pub struct Replication {
     pub rules: Vec<ActiveRule>,
     /// The remote targets, including those that no rule uses yet.
     pub targets: Vec<RemoteTarget>,
+    /// The bucket on the standby site. No request about the bucket changes it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub standby: Option<RemoteTarget>,
 }
 
 /// A rule, and the time from which it has selected new versions.
@@ -40,6 +67,30 @@ pub struct RemoteTarget {
     pub resync: Option<Resync>,
     /// The latest scan for versions that the target lacks.
     pub scan: Option<Scan>,
+    /// Identifies the server and the bucket that the receipts refer to. Empty if unknown.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub identity: String,
+    /// When the target was added or last found rebuilt, in Unix milliseconds. 0 if unknown.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub since_ms: u64,
+    /// The number of the resync that followed its last rebuild. No earlier receipt counts.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub rebuilt_resync: u32,
+    /// The changes that are neither delivered nor queued.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub missed: MissedChanges,
+}
+
+/// What a remote target has missed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissedChanges {
+    /// The number of versions that failed in the last finished scan. At least 1 if one has failed
+    /// since that scan started.
+    pub versions: u64,
+    /// The number of the last scan during or after which a queued version was given up.
+    pub after_scan: u64,
+    /// Whether the target may keep versions that were deleted here. No scan can find those.
+    pub deletions: bool,
 }
 
 /// The settings of a remote target.
@@ -95,6 +146,12 @@ pub struct Scan {
     pub replicated: (u64, u64),
     /// The number and bytes of the versions that failed.
     pub failed: (u64, u64),
+    /// The number of versions that are not sent to the target.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub skipped: u64,
+    /// Whether this is the daily scan, which no missing queue entries have caused.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_routine: bool,
 }
 
 /// A change to a bucket's replication. Times are the proposer's, in Unix milliseconds.
@@ -145,9 +202,47 @@ pub enum ReplicationChange {
         /// The new progress.
         scan: Scan,
     },
+    /// Starts the daily scan, unless a scan is running.
+    StartRoutineScan {
+        /// The ID of the target.
+        target: u64,
+        /// The current time.
+        now_ms: u64,
+    },
+    /// Records the identity of a target, and starts a resync if it had another one.
+    Identify {
+        /// The ID of the target.
+        target: u64,
+        /// See [`RemoteTarget::identity`].
+        identity: String,
+        /// The current time.
+        now_ms: u64,
+    },
+    /// Records that a version was given up for the target with this ID.
+    RecordMissedVersion(u64),
+    /// Records that the target with this ID may have missed a deletion.
+    RecordMissedDeletion(u64),
 }
 
 impl ReplicationChange {
+    /// Returns the format level from which the change can be proposed.
+    pub fn required_level(&self) -> FormatLevel {
+        match self {
+            Self::AdvanceScan { scan, .. } if scan.skipped > 0 => FormatLevel::STANDBY,
+            Self::StartRoutineScan { .. }
+            | Self::Identify { .. }
+            | Self::RecordMissedVersion(_)
+            | Self::RecordMissedDeletion(_) => FormatLevel::STANDBY,
+            Self::SetRules { .. }
+            | Self::Clear
+            | Self::SetTarget { .. }
+            | Self::RemoveTarget(_)
+            | Self::StartResync { .. }
+            | Self::RequestScan { .. }
+            | Self::AdvanceScan { .. } => FormatLevel::DATA_SERVICES,
+        }
+    }
+
     /// Returns whether size limits never prevent the change. The progress of a scan is bounded.
     pub(crate) fn is_exempt_from_limits(&self) -> bool {
         !matches!(self, Self::SetRules { .. } | Self::SetTarget { .. })
@@ -155,20 +250,90 @@ impl ReplicationChange {
 }
 
 impl RemoteTarget {
+    fn new(id: u64, arn: &str, config: TargetConfig) -> Self {
+        Self {
+            id,
+            arn: arn.to_owned(),
+            config,
+            resync: None,
+            scan: None,
+            identity: String::new(),
+            since_ms: 0,
+            rebuilt_resync: 0,
+            missed: MissedChanges::default(),
+        }
+    }
+
+    pub(crate) fn for_standby(id: u64, config: TargetConfig, now_ms: u64) -> Self {
+        let mut target = Self::new(id, STANDBY_ARN, config);
+        target.restart_scan(now_ms);
+        target
+    }
+
+    /// Returns whether the target is the bucket's copy on the standby site.
+    pub fn is_standby(&self) -> bool {
+        self.arn == STANDBY_ARN
+    }
+
+    /// Returns the number of the latest scan, or 0.
+    pub fn scan_number(&self) -> u64 {
+        self.scan.as_ref().map_or(0, |scan| scan.number)
+    }
+
+    /// Returns whether the target may lack versions that only the running scan finds.
+    pub fn is_catching_up(&self) -> bool {
+        self.running_scan()
+            .is_some_and(|scan| !scan.is_routine || scan.repeats)
+    }
+
+    /// Returns whether `identity` shows another server or bucket. A prefix of an identity is the
+    /// part of it that could be determined.
+    pub fn is_replaced_by(&self, identity: &str) -> bool {
+        !identity.starts_with(&self.identity) && !self.identity.starts_with(identity)
+    }
+
+    fn identify(&mut self, identity: &str, now_ms: u64) {
+        if self.is_replaced_by(identity) {
+            self.start_resync(&format!("rebuilt-{now_ms}"), now_ms, now_ms);
+            self.rebuilt_resync = self.resync.as_ref().map_or(0, |resync| resync.number);
+            self.since_ms = now_ms;
+        } else if self.since_ms == 0 {
+            self.since_ms = now_ms;
+        }
+        if !self.identity.starts_with(identity) {
+            identity.clone_into(&mut self.identity);
+        }
+    }
+
+    pub(crate) fn retry_failed(&mut self, now_ms: u64) {
+        self.missed.deletions = false;
+        if self.missed.versions > 0 {
+            self.start_routine_scan(now_ms);
+        }
+    }
+
+    fn start_routine_scan(&mut self, now_ms: u64) {
+        if self.running_scan().is_none() {
+            self.restart_scan(now_ms).is_routine = true;
+        }
+    }
+
     /// Returns the scan, unless it has finished.
     pub fn running_scan(&self) -> Option<&Scan> {
         self.scan.as_ref().filter(|scan| scan.ended_ms.is_none())
     }
 
-    fn restart_scan(&mut self, started_ms: u64) {
-        self.scan = Some(Scan {
-            number: self.scan.as_ref().map_or(1, |scan| scan.number + 1),
+    fn restart_scan(&mut self, started_ms: u64) -> &mut Scan {
+        let number = self.scan_number() + 1;
+        self.scan.insert(Scan {
+            number,
             started_ms,
             ..Scan::default()
-        });
+        })
     }
 
     fn start_resync(&mut self, id: &str, before_ms: u64, now_ms: u64) {
+        self.missed.deletions = false;
         let previous = self.resync.as_ref();
         // What an unfinished resync has not reached yet must still be checked.
         let unfinished = previous.filter(|_| self.running_scan().is_some());
@@ -183,26 +348,39 @@ impl RemoteTarget {
     fn request_scan(&mut self, now_ms: u64) {
         match self.scan.as_mut().filter(|scan| scan.ended_ms.is_none()) {
             Some(scan) => scan.repeats = true,
-            None => self.restart_scan(now_ms),
+            None => _ = self.restart_scan(now_ms),
         }
     }
 
     fn advance_scan(&mut self, next: &Scan) {
         let current = self.running_scan().filter(|it| it.number == next.number);
-        match current.map(|scan| (scan.repeats, next.ended_ms)) {
-            None => {}
-            Some((true, Some(ended_ms))) => self.restart_scan(ended_ms),
-            Some((repeats, _)) => {
-                self.scan = Some(Scan {
-                    repeats,
-                    ..next.clone()
-                });
-            }
+        let Some(repeats) = current.map(|scan| scan.repeats) else {
+            return;
+        };
+        self.scan = Some(Scan {
+            repeats,
+            ..next.clone()
+        });
+        let Some(ended_ms) = next.ended_ms else {
+            return;
+        };
+        // Only a target with a start time is at the format level of this field.
+        if self.since_ms > 0 {
+            let has_failed_since = self.missed.after_scan == next.number;
+            self.missed.versions = next.failed.0.max(has_failed_since.into());
+        }
+        if repeats {
+            self.restart_scan(ended_ms);
         }
     }
 }
 
 impl Replication {
+    /// Returns the remote targets and the standby.
+    pub fn all_targets(&self) -> impl Iterator<Item = &RemoteTarget> {
+        self.targets.iter().chain(&self.standby)
+    }
+
     /// Returns the target with this ARN.
     pub fn target_by_arn(&self, arn: &str) -> Option<&RemoteTarget> {
         self.targets.iter().find(|target| target.arn == arn)
@@ -210,17 +388,17 @@ impl Replication {
 
     /// Returns the target with this ID.
     pub fn target(&self, id: u64) -> Option<&RemoteTarget> {
-        self.targets.iter().find(|target| target.id == id)
+        self.all_targets().find(|target| target.id == id)
     }
 
     /// Returns the enabled rules of a target.
     pub fn rules_of<'a>(&'a self, arn: &'a str) -> impl Iterator<Item = &'a ActiveRule> {
-        enabled_rules(&self.rules, arn)
+        enabled_rules(&self.rules, arn).chain((arn == STANDBY_ARN).then_some(STANDBY_RULE))
     }
 
     pub(crate) fn apply(&mut self, change: &ReplicationChange) {
         let mut update = |id: &u64, update: &dyn Fn(&mut RemoteTarget)| {
-            let targets = self.targets.iter_mut();
+            let targets = self.targets.iter_mut().chain(&mut self.standby);
             targets.filter(|target| target.id == *id).for_each(update);
         };
         match change {
@@ -237,19 +415,31 @@ impl Replication {
                 update(target, &|it| it.advance_scan(scan));
             }
             ReplicationChange::SetRules { rules, now_ms } => self.set_rules(rules, *now_ms),
-            ReplicationChange::Clear => *self = Self::default(),
+            ReplicationChange::StartRoutineScan { target, now_ms } => {
+                update(target, &|it| it.start_routine_scan(*now_ms))
+            }
+            ReplicationChange::Identify {
+                target,
+                identity,
+                now_ms,
+            } => update(target, &|it| it.identify(identity, *now_ms)),
+            ReplicationChange::RecordMissedVersion(target) => update(target, &|it| {
+                it.missed.versions = it.missed.versions.max(1);
+                it.missed.after_scan = it.scan_number();
+            }),
+            ReplicationChange::RecordMissedDeletion(target) => {
+                update(target, &|it| it.missed.deletions = true)
+            }
+            ReplicationChange::Clear => {
+                self.rules.clear();
+                self.targets.clear();
+            }
             ReplicationChange::RemoveTarget(id) => self.targets.retain(|target| target.id != *id),
             ReplicationChange::SetTarget { id, arn, config } => {
                 let config = TargetConfig::clone(config);
                 match self.targets.iter_mut().find(|target| target.arn == *arn) {
                     Some(target) => target.config = config,
-                    None => self.targets.push(RemoteTarget {
-                        id: *id,
-                        arn: arn.clone(),
-                        config,
-                        resync: None,
-                        scan: None,
-                    }),
+                    None => self.targets.push(RemoteTarget::new(*id, arn, config)),
                 }
             }
         }
@@ -326,6 +516,36 @@ mod tests {
         rule.prefix = "logs/".to_owned();
         replication.set_rules(&[rule], 30);
         assert_eq!(replication.rules[0].since_ms, 30);
+    }
+
+    #[test]
+    fn only_a_contradicting_identity_starts_a_resync() {
+        let target = &mut with_rule().0.targets[0];
+        for identity in ["", "minio/", "minio/1/", "minio/", ""] {
+            target.identify(identity, 20);
+        }
+        assert_eq!((&*target.identity, &target.resync), ("minio/1/", &None));
+        target.identify("minio/2/", 30);
+        target.identify("minio/2/", 40);
+        assert_eq!((target.rebuilt_resync, target.since_ms), (1, 30));
+        assert!(target.is_catching_up());
+    }
+
+    #[test]
+    fn missed_version_is_cleared_only_by_a_scan_that_starts_later() {
+        let (mut replication, _) = with_rule();
+        replication.apply(&ReplicationChange::RecordMissedVersion(1));
+        let target = &mut replication.targets[0];
+        target.identify("", 20);
+        for expected in [1, 0] {
+            target.advance_scan(&Scan {
+                ended_ms: Some(30),
+                ..target.scan.clone().unwrap()
+            });
+            assert_eq!(target.missed.versions, expected);
+            target.start_routine_scan(40);
+            assert!(!target.is_catching_up());
+        }
     }
 
     #[test]

@@ -22,6 +22,7 @@ use crate::root::RootVotes;
 use crate::session_keys::SessionKeys;
 use crate::settings::Settings;
 use crate::shared::Shared;
+use crate::sites::Sites;
 
 /// A drive's ID together with its position in the deployment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -152,6 +153,9 @@ pub struct State {
     /// The rolling update or restart, and the drained nodes.
     #[serde(default, skip_serializing_if = "RolloutState::is_initial")]
     pub rollouts: RolloutState,
+    /// The primary or standby site.
+    #[serde(default, skip_serializing_if = "Sites::is_initial")]
+    pub sites: Sites,
 }
 
 impl State {
@@ -236,6 +240,7 @@ impl State {
             Command::RevokeSessionKeys => self.session_keys.make_mut().revoke_all()?,
             Command::SetNodeCa(next) => self.node_ca.advance_to(next)?,
             Command::SetRollouts(next) => self.set_rollouts(next)?,
+            Command::Sites(change) => self.apply_site_change(change)?,
             Command::RaiseFormatLevel { level } => self.raise_level(*level),
             Command::AtFormatLevel(leveled) => self.apply(index, leveled.command()?)?,
             Command::Deduplicated { command, .. } => self.apply(index, command)?,

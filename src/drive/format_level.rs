@@ -19,8 +19,10 @@ impl FormatLevel {
     pub const DATA_SERVICES: Self = Self(4);
     /// Adds random bucket IDs.
     pub const RANDOM_IDS: Self = Self(5);
+    /// Adds standby sites, and the identity and missed changes of remote targets.
+    pub const STANDBY: Self = Self(6);
     /// The highest level that this release can read and write.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
 
     /// Whether this is [`Self::INITIAL`].
     pub fn is_initial(&self) -> bool {

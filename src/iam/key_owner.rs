@@ -66,7 +66,7 @@ impl AccessKeyOwner {
         }
     }
 
-    /// Resolves the access key of root, a user or a service account.
+    /// Resolves the access key of root, the primary site, a user or a service account.
     fn for_access_key(name: &str, state: &State) -> Option<Self> {
         let new = |owner, credential: &Credential| {
             Self::new(owner, SecretKey::new(credential.secret_key.clone()), state)
@@ -74,6 +74,9 @@ impl AccessKeyOwner {
         let root = state.root.as_ref()?;
         if name == root.access_key {
             return Some(new(Owner::Root, root));
+        }
+        if let Some(credential) = state.sites.primary_credential(name) {
+            return Some(new(Owner::Root, credential));
         }
         // An LDAP user has no secret key of their own.
         let user = state.identities.users.get(name);

@@ -118,7 +118,9 @@ impl PolicyCache {
                         .get_or_parse(&session.access_key, (text, text.len()), parse);
                 policy_set.inline = Some(ok_or_log(&session.access_key, policy)?);
             }
-        } else if let Some(key) = key.filter(|key| Some(*key) != identity.user().or(root)) {
+        } else if let Some(key) = key.filter(|key| Some(*key) != identity.user().or(root))
+            && state.sites.primary_credential(key).is_none()
+        {
             // The key belongs to a service account.
             let account = identities.service_accounts.get(key)?;
             if let Some(text) = &account.policy {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, LeaseGrant, State};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use store::Store;
 use tokio::time::{Instant, sleep};
 use types::Slot;
@@ -28,38 +28,72 @@ const QUIET_TOMBSTONES_MAX: u64 = 10;
 /// Time since the last renewal after which it waits neither for that nor for heal.
 const WAIT_MAX: Duration = Duration::from_secs(6 * 3600);
 
-/// Renews this process's leases whenever enough tombstones have accumulated. Runs forever.
+/// How often to check whether an import waits for a renewal.
+const REQUEST_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Requested renewals average at most one per this time, because each causes a heal scan.
+const REQUEST_INTERVAL: Duration = Duration::from_secs(600);
+/// How many requested renewals may follow each other without that delay.
+const REQUEST_BURST: u32 = 10;
+
+/// Renews this process's leases whenever enough tombstones have accumulated, or one keeps a deleted
+/// version from being restored. Runs forever.
 pub fn renew_leases(
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
     stats: Arc<MaintenanceStats>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut backlog = TombstoneBacklog::new(0, Instant::now());
-        loop {
-            sleep(POLL_INTERVAL).await;
-            let (written, now) = (store.counters().tombstones(), Instant::now());
-            // Collection needs all drives, and a renewal would invalidate a running heal scan.
-            let is_degraded = store.healer().is_degraded();
-            if !backlog.is_due(written, stats.last_scan_keys(), is_degraded, now) {
-                continue;
-            }
-            let grants = renewal_grants(&cluster_state.view(), &store);
-            match cluster_state.propose(Command::GrantLeases { grants }).await {
-                Ok(_) => {
-                    let tombstones = written - backlog.count_at_renewal;
-                    tracing::info!(
-                        tombstones,
-                        "renewed leases so that tombstones can be garbage-collected"
-                    );
-                    backlog = TombstoneBacklog::new(written, now);
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "failed to renew leases for tombstone collection")
-                }
-            }
-        }
+        join(
+            renew_for_backlog(&cluster_state, &store, &stats),
+            renew_on_request(&cluster_state, &store),
+        )
+        .await;
     })
+}
+
+async fn renew_for_backlog(cluster_state: &ClusterState, store: &Store, stats: &MaintenanceStats) {
+    let mut backlog = TombstoneBacklog::new(0, Instant::now());
+    loop {
+        sleep(POLL_INTERVAL).await;
+        let (written, now) = (store.counters().tombstones(), Instant::now());
+        // Collection needs all drives, and a renewal would invalidate a running heal scan.
+        let is_degraded = store.healer().is_degraded();
+        if backlog.is_due(written, stats.last_scan_keys(), is_degraded, now)
+            && renew(cluster_state, store).await
+        {
+            backlog = TombstoneBacklog::new(written, now);
+        }
+    }
+}
+
+async fn renew_on_request(cluster_state: &ClusterState, store: &Store) {
+    let mut busy_until = Instant::now();
+    loop {
+        sleep(REQUEST_POLL_INTERVAL).await;
+        let now = Instant::now();
+        let is_allowed = busy_until < now + REQUEST_INTERVAL * REQUEST_BURST;
+        if store.counters().take_renewal_request()
+            && is_allowed
+            && store.healer().has_all_drives()
+            && renew(cluster_state, store).await
+        {
+            busy_until = busy_until.max(now) + REQUEST_INTERVAL;
+            // Imports repeat their request until the store has applied the grant.
+            sleep(REQUEST_POLL_INTERVAL).await;
+            store.counters().take_renewal_request();
+        }
+    }
+}
+
+/// Returns whether the renewal succeeded.
+async fn renew(cluster_state: &ClusterState, store: &Store) -> bool {
+    let grants = renewal_grants(&cluster_state.view(), store);
+    let result = cluster_state.propose(Command::GrantLeases { grants }).await;
+    match &result {
+        Ok(_) => tracing::info!("renewed leases so that tombstones can be garbage-collected"),
+        Err(error) => tracing::warn!(%error, "failed to renew leases for tombstone collection"),
+    }
+    result.is_ok()
 }
 
 /// Returns grants that reassign each slot held by the store to its leaseholder in the cluster

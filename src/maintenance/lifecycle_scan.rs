@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use lifecycle::{Clock, DayLength, Rules};
 use store::{
     ExpiryPage, ExpiryScan, LifecycleChange, LifecycleSource, ObjectMetadata, ScanPosition, Store,
+    TargetId,
 };
 use tokio::time::{Instant, sleep};
 use types::{BucketId, RecordHeader};
@@ -35,7 +36,8 @@ const IDLE_DUTY_PERCENT: u32 = 50;
 pub type LifecycleAudit = Box<dyn Fn(&str, LifecycleChange<'_>) + Send + Sync>;
 
 /// Returns whether a version of a key may still be missing at a replication target.
-pub type IsUnreplicated = fn(&Bucket, &str, &RecordHeader, &ObjectMetadata) -> bool;
+pub type IsUnreplicated =
+    fn(&Bucket, &str, &RecordHeader, &ObjectMetadata, &dyn Fn(TargetId) -> bool) -> bool;
 
 /// Provides the store with the rules in this node's copy of the cluster state.
 struct ClusterLifecycle {
@@ -48,7 +50,12 @@ struct ClusterLifecycle {
 impl LifecycleSource for ClusterLifecycle {
     fn rules(&self, bucket: BucketId) -> Option<Rules> {
         let state = self.cluster_state.view();
-        state.buckets.by_id(bucket)?.1.lifecycle.clone()
+        // A standby receives the effects of the rules from its primary.
+        let (_, bucket) = state
+            .buckets
+            .by_id(bucket)
+            .filter(|_| !state.is_standby())?;
+        bucket.lifecycle.clone()
     }
 
     fn has_replication(&self, bucket: BucketId) -> bool {
@@ -62,10 +69,13 @@ impl LifecycleSource for ClusterLifecycle {
         (bucket, key): (BucketId, &str),
         header: &RecordHeader,
         metadata: &ObjectMetadata,
+        is_queued: &dyn Fn(TargetId) -> bool,
     ) -> bool {
         let state = self.cluster_state.view();
         let bucket = state.buckets.by_id(bucket);
-        bucket.is_some_and(|(_, bucket)| (self.is_unreplicated)(bucket, key, header, metadata))
+        bucket.is_some_and(|(_, bucket)| {
+            (self.is_unreplicated)(bucket, key, header, metadata, is_queued)
+        })
     }
 
     fn day(&self) -> DayLength {
@@ -135,6 +145,7 @@ impl LifecycleScanner {
                 let state = self.cluster_state.view();
                 let buckets = state.buckets.find(IndexKey::HasLifecycle);
                 let rules: BTreeMap<BucketId, Rules> = buckets
+                    .filter(|_| !state.is_standby())
                     .filter_map(|(_, bucket)| Some((bucket.id(), bucket.lifecycle.clone()?)))
                     .collect();
                 drop(state);

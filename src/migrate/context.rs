@@ -8,19 +8,24 @@ use std::time::Duration;
 use admin_types::kms::MasterKeyStatus;
 use admin_types::update::UpdateStatus;
 use http::Method;
-use s3_client::{AdminRequest, ApiRequest, Error, S3Client, array_items, child_text, str_field};
-use serde_json::Value;
+use parking_lot::Mutex;
+use s3_client::{AdminRequest, ApiRequest, Error, S3Client, ServerKind};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
+use crate::history::Condition;
+use crate::objects::transfer::{Copier, KeyPair};
 use crate::report::Reporter;
-use crate::state::{STATE_BUCKET, State};
+use crate::site::SiteInfo;
+use crate::state::STATE_BUCKET;
 
 /// The format level from which a deployment stores foreign versions.
 const FORMAT_LEVEL_MIN: u8 = 4;
 
 /// How long a pass waits for a deployment that has stopped responding.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(90);
+/// How long a check of the source's drives serves for further removals.
+const CONDITION_TTL: Duration = Duration::from_secs(1);
 
 /// What a pass does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,8 +57,21 @@ pub struct Options {
     pub mode: Mode,
     /// How it treats the target's own data.
     pub own_data: OwnData,
-    /// Whether [`OwnData::Overwrite`] may be used on a target that no pass has written to.
+    /// Whether [`OwnData::Overwrite`] may be used on a target that no pass has written to, and
+    /// removals are made although the source is degraded.
     pub is_forced: bool,
+    /// Whether the operator confirms that what the source no longer has was deleted on purpose.
+    pub removes: bool,
+    /// Whether each key is deleted from the source once its copy has been read back.
+    pub moves: bool,
+    /// Whether lifecycle rules are applied although they expire versions at once.
+    pub applies_due_rules: bool,
+    /// Whether versions are copied without the tags, ETags and metadata that the target rejects.
+    pub accepts_differences: bool,
+    /// Whether users, groups, policies and access keys are copied.
+    pub copies_identities: bool,
+    /// Whether administrative rights are copied to a target that has identities of its own.
+    pub trusts_admins: bool,
     /// The buckets to migrate; all if empty.
     pub buckets: BTreeSet<String>,
     /// Whether the verification also compares the data of every version.
@@ -64,6 +82,39 @@ pub struct Options {
     pub workers: NonZeroUsize,
 }
 
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            mode: Mode::Complete,
+            own_data: OwnData::Refuse,
+            is_forced: false,
+            removes: false,
+            moves: false,
+            applies_due_rules: false,
+            accepts_differences: false,
+            copies_identities: true,
+            trusts_admins: false,
+            buckets: BTreeSet::new(),
+            verifies_bytes: false,
+            finds_hidden_keys: true,
+            workers: NonZeroUsize::MIN.saturating_add(31),
+        }
+    }
+}
+
+impl Options {
+    pub(crate) fn confirms_removals(&self) -> bool {
+        self.removes || self.own_data == OwnData::Overwrite
+    }
+}
+
+/// The drives that the source should have, and the latest check of them.
+#[derive(Default)]
+pub(crate) struct DriveWatch {
+    pub(crate) known: BTreeSet<String>,
+    checked: Option<(Instant, Condition)>,
+}
+
 /// What all tasks of a pass share.
 pub(crate) struct Context {
     pub(crate) source: Arc<S3Client>,
@@ -72,7 +123,14 @@ pub(crate) struct Context {
     pub(crate) reporter: Arc<Reporter>,
     /// The source's deployment ID.
     pub(crate) source_id: String,
-    pub(crate) source_is_sarsen: bool,
+    pub(crate) source_kind: ServerKind,
+    pub(crate) source_drives: tokio::sync::Mutex<DriveWatch>,
+    pub(crate) target_id: String,
+    /// The name of the target's root user.
+    pub(crate) target_root: String,
+    pub(crate) copier: Copier,
+    /// The ETag of the record as this pass last read or wrote it. Empty if there was none.
+    pub(crate) record_etag: Mutex<String>,
     /// The ARNs of the target's notification targets.
     pub(crate) target_arns: Vec<String>,
     /// One permit per worker.
@@ -84,47 +142,42 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if they are identical or swapped, or the target cannot store the versions.
+    /// [`Error::Config`] if they are identical, or the target cannot store the versions.
     pub(crate) async fn connect(
         (source, target): (Arc<S3Client>, Arc<S3Client>),
         options: Options,
         reporter: Arc<Reporter>,
     ) -> Result<Self, Error> {
-        let info = |client| AdminRequest::new(client, Method::GET, "info").read_json::<Value>();
-        let (source_info, target_info) = tokio::try_join!(info(&source), info(&target))?;
-        let [source_id, target_id] =
-            [&source_info, &target_info].map(|it| str_field(it, "deploymentID"));
+        let (source_info, target_info) =
+            tokio::try_join!(SiteInfo::fetch(&source), SiteInfo::fetch(&target))?;
+        let (source_id, target_id) = (source_info.id(), target_info.id());
         let (old, new) = (source.name(), target.name());
-        if source_id.is_empty() {
-            return Err(Error::InvalidResponse(old.to_owned()));
-        }
         if source_id == target_id {
             return Err(Error::Config(format!(
                 "`{old}` and `{new}` are the same deployment: check `alias list`"
             )));
         }
-        check_target(&target).await?;
-        if options.own_data != OwnData::Keep && State::exists(&source, target_id).await? {
-            return Err(Error::Config(format!(
-                "`{new}` was migrated to `{old}`, so the arguments seem to be swapped. To copy \
-                 back, add --merge"
-            )));
+        match (source_info.kind(), target_info.kind()) {
+            (_, ServerKind::Sarsen) => check_format_level(&target).await?,
+            (ServerKind::Sarsen, _) => {}
+            _ => {
+                return Err(Error::Config(format!(
+                    "neither `{old}` nor `{new}` is a Sarsen deployment"
+                )));
+            }
         }
-        let is_unconfirmed = options.own_data == OwnData::Overwrite && !options.is_forced;
-        if is_unconfirmed
-            && options.mode != Mode::Check
-            && !State::exists(&target, source_id).await?
-        {
-            return Err(Error::Config(format!(
-                "`{new}` has no record of a migration from `{old}`, so --overwrite could delete \
-                 unrelated data. Preview it with --check, then add --force"
-            )));
-        }
-        let arns = array_items(&target_info["sqsARN"]).filter_map(Value::as_str);
+        let mut copier = Copier::new(Arc::clone(&reporter), target_info.kind());
+        copier.overrides_changes |= options.own_data == OwnData::Overwrite;
+        copier.accepts_differences = options.accepts_differences;
         Ok(Self {
             source_id: source_id.to_owned(),
-            source_is_sarsen: source_info.get("faultTolerance").is_some(),
-            target_arns: arns.map(str::to_owned).collect(),
+            source_kind: source_info.kind(),
+            source_drives: Default::default(),
+            target_id: target_id.to_owned(),
+            target_root: target.access_key().to_owned(),
+            target_arns: target_info.arns(),
+            copier,
+            record_etag: Mutex::default(),
             workers: Arc::new(Semaphore::new(options.workers.get())),
             source,
             target,
@@ -135,16 +188,58 @@ impl Context {
 
     /// Returns the buckets of a deployment that the options select.
     pub(crate) async fn list_buckets(&self, client: &S3Client) -> Result<BTreeSet<String>, Error> {
-        let response = client.send(&ApiRequest::service(Method::GET, "")).await?;
-        let document = response.parse_xml("ListAllMyBucketsResult")?;
-        let lists = document.children.iter().filter(|it| it.name == "Buckets");
-        let names = lists.flat_map(|list| &list.children);
-        let names = names.map(|bucket| child_text(bucket, "Name").to_owned());
+        let names = client
+            .list_buckets()
+            .await?
+            .into_iter()
+            .map(|(name, _)| name);
         let selected = &self.options.buckets;
         let is_selected = |name: &String| selected.is_empty() || selected.contains(name);
         Ok(names
             .filter(|name| name != STATE_BUCKET && is_selected(name))
             .collect())
+    }
+
+    pub(crate) fn pair<'a>(&'a self, bucket: &'a str, key: &'a str) -> KeyPair<'a> {
+        KeyPair {
+            copier: &self.copier,
+            source: self.source.key(bucket, key),
+            target: self.target.key(bucket, key),
+        }
+    }
+
+    /// Returns the worst condition that the source has been in during this pass.
+    pub(crate) async fn source_condition(&self) -> Result<Condition, Error> {
+        let mut watch = self.source_drives.lock().await;
+        let worst = match watch.checked {
+            Some((time, condition)) if time.elapsed() < CONDITION_TTL => return Ok(condition),
+            checked => checked.map_or(Condition::Healthy, |(_, condition)| condition),
+        };
+        let info = SiteInfo::fetch(&self.source).await?;
+        if info.id() != self.source_id {
+            return Err(Error::Config(format!(
+                "`{}` has become another deployment",
+                self.source.name()
+            )));
+        }
+        let drives = info.identify_drives(&self.source).await?;
+        let condition = if info.is_degraded() {
+            Condition::Degraded
+        } else if watch.known.is_subset(&drives) {
+            Condition::Healthy
+        } else {
+            Condition::NewDrives
+        };
+        // A pass over some buckets does not confirm that the others have lost nothing.
+        if self.options.confirms_removals()
+            && self.options.buckets.is_empty()
+            && !info.is_degraded()
+        {
+            watch.known.clear();
+        }
+        watch.known.extend(drives);
+        watch.checked = Some((Instant::now(), worst.max(condition)));
+        Ok(worst.max(condition))
     }
 
     /// Fails if either deployment has stopped responding.
@@ -181,8 +276,8 @@ impl Context {
     }
 }
 
-/// Fails unless `target` is a Sarsen deployment that stores foreign versions.
-async fn check_target(target: &S3Client) -> Result<(), Error> {
+/// Fails unless `target` stores foreign versions.
+async fn check_format_level(target: &S3Client) -> Result<(), Error> {
     let name = target.name();
     let request = AdminRequest::new(target, Method::GET, "update/status");
     match request.read_document::<UpdateStatus>().await {
@@ -191,11 +286,6 @@ async fn check_target(target: &S3Client) -> Result<(), Error> {
             "`{name}` is below format level {FORMAT_LEVEL_MIN}: update it, then run `admin update \
              finalize {name}`"
         ))),
-        Err(error) if matches!(error.status(), Some(400 | 404 | 405 | 426 | 501)) => {
-            Err(Error::Config(format!(
-                "`{name}` is not a Sarsen deployment: give the source first, then the target"
-            )))
-        }
         Err(error) => Err(error),
     }
 }

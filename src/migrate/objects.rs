@@ -1,39 +1,37 @@
 //! Walks the listings of a bucket on both deployments, and hands each differing key to a worker.
 
+pub(crate) mod compare;
 mod diff;
-mod hidden;
+pub(crate) mod hidden;
+mod listing;
+mod release;
+mod removal;
 mod resolve;
-mod transfer;
+pub(crate) mod transfer;
 
-use std::cmp::Ordering;
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use s3_client::{Error, ListedVersion, S3Client, VersionLister};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use s3_client::{Error, ListedVersion, S3Client, ServerKind};
 use tokio::task::JoinSet;
 use types::Timestamp;
 
-use self::diff::{Delta, NANOS_PER_MILLI, diff};
+use self::diff::{Delta, NANOS_PER_MILLI};
 use self::hidden::PatternBuilder;
-use self::transfer::KeyPair;
+use self::listing::{KeyVersions, MergedListing, Versions, list_key};
+use self::release::{batch_share, is_locked};
 use crate::context::{Context, Mode, OwnData};
+use crate::history::{History, Hold};
 use crate::report::{FindingKind, Phase};
 
-/// How many versions of a listing are read ahead, unless one key has more.
-const READ_AHEAD_VERSIONS: usize = 1000;
-/// The page size for listing a single key.
-const KEY_PAGE_LEN: u32 = 100;
 /// How many hidden keys of a bucket are migrated.
 const HIDDEN_KEYS_MAX: usize = 100_000;
 /// How many of the target's own versions are named per bucket.
 const OWN_VERSIONS_NAMED_MAX: u64 = 10;
-/// Up to this many removals from a bucket are plausible, whatever its size.
-const PLAUSIBLE_REMOVALS: u64 = 100;
-
-/// All versions of one key, newest first.
-type Versions = Vec<ListedVersion>;
+/// How often a move lists a bucket. A client could keep writing empty objects to it.
+const MOVE_ROUNDS_MAX: usize = 16;
 
 /// What the scan found in a bucket.
 #[derive(Default)]
@@ -43,13 +41,21 @@ pub(crate) struct Tally {
     /// The number of versions on the target.
     target_versions: u64,
     /// The number of versions to copy or update.
-    writes: u64,
+    pub(crate) writes: u64,
     /// The number of versions that were deleted from the source since they were copied.
     removals: u64,
-    /// How many more versions the copy may remove.
-    removal_budget: u64,
+    /// The number of versions that the copy has set out to remove.
+    removed: u64,
+    /// Why it removes no more.
+    hold: Option<Hold>,
+    /// Whether the source's drives have an object that it cannot read.
+    pub(crate) is_damaged: bool,
+    /// The latest modification time that was listed on the source, in Unix milliseconds.
+    pub(crate) listed_ms: u64,
+    /// The number of keys that a lock keeps on the source after a move, and their size in bytes.
+    locked: (u64, u64),
     /// Whether something differs that a copy does not change.
-    has_obstacles: bool,
+    pub(crate) has_obstacles: bool,
     /// Whether a migration has written to the target's bucket.
     pub(crate) has_imports: bool,
     /// Whether the verification found versions missing, or could not finish.
@@ -58,6 +64,8 @@ pub(crate) struct Tally {
     pub(crate) own_versions: u64,
     /// The master keys of the SSE-KMS versions to copy.
     pub(crate) master_keys: BTreeSet<String>,
+    /// Whether a listed key has a backslash.
+    has_backslashes: bool,
     hidden_keys: BTreeSet<String>,
     /// Why the search for hidden keys is incomplete.
     hidden_search_error: Option<String>,
@@ -72,6 +80,8 @@ pub(crate) struct Bucket {
     /// Whether the imported versions on the target come from this source.
     pub(crate) is_owned: bool,
     pub(crate) is_versioned: bool,
+    /// The record of earlier passes.
+    pub(crate) history: History,
     /// Whether lifecycle rules on the target may have created delete markers.
     pub(crate) has_lifecycle: bool,
     pub(crate) tally: Mutex<Tally>,
@@ -81,7 +91,7 @@ impl Bucket {
     /// Returns whether the scan found something to copy, update or remove.
     pub(crate) fn has_work(&self) -> bool {
         let tally = self.tally.lock();
-        tally.writes + tally.removals > 0
+        tally.writes + tally.removals > 0 || self.context.options.moves
     }
 
     /// Returns whether the scan found no difference, so that it serves as the verification.
@@ -99,9 +109,18 @@ impl Bucket {
             bucket: Arc::clone(&self),
             phase,
             tasks: JoinSet::new(),
+            batch_left: 0,
         };
-        walk.merge_listings().await?;
-        walk.finish().await?;
+        // The move of a key reveals those that MinIO has hidden below it.
+        let freed = || self.context.reporter.progress().versions_freed;
+        let mut freed_before = None;
+        for _ in 0..MOVE_ROUNDS_MAX {
+            if freed_before.replace(freed()) == Some(freed()) {
+                break;
+            }
+            walk.merge_listings().await?;
+            walk.finish().await?;
+        }
         let hidden_keys = self.tally.lock().hidden_keys.clone();
         for key in hidden_keys {
             let bucket = Arc::clone(&self);
@@ -110,40 +129,32 @@ impl Bucket {
         }
         walk.finish().await?;
         if phase == Phase::Scan {
-            self.conclude_scan();
+            self.conclude_scan().await?;
         }
         Ok(())
     }
 
-    /// Decides how many versions the copy may remove, and reports what the scan had to leave open.
-    fn conclude_scan(&self) {
-        let (mut tally, options) = (self.tally.lock(), &self.context.options);
-        let plausible = match tally.source_versions {
-            0 => 0,
-            _ => PLAUSIBLE_REMOVALS.max(tally.target_versions / 2),
-        };
-        let (reporter, removals) = (&self.context.reporter, tally.removals);
-        let subject = format!("bucket {}", self.name);
-        tally.removal_budget = match options.own_data {
-            OwnData::Overwrite => u64::MAX,
-            OwnData::Refuse if removals > plausible => {
-                let message = format!(
-                    "{removals} of its {} versions were deleted from the source. They are kept in \
-                     case that was a mistake; --overwrite removes them",
-                    tally.target_versions
-                );
-                reporter.report(FindingKind::Difference, &subject, message);
-                0
-            }
-            OwnData::Refuse => plausible,
-            OwnData::Keep => 0,
-        };
-        if options.mode == Mode::Check {
-            reporter.count(|it| it.versions_removed += removals.min(tally.removal_budget));
+    /// Decides whether the copy removes versions, and reports what the scan had to leave open.
+    async fn conclude_scan(&self) -> Result<(), Error> {
+        let (options, removals) = (&self.context.options, self.tally.lock().removals);
+        if removals > 0
+            && self.allows_removals(removals, self.context.source_condition().await?)
+            && options.mode == Mode::Check
+        {
+            self.context
+                .reporter
+                .count(|it| it.versions_removed += removals);
+        }
+        let tally = self.tally.lock();
+        if let (keys @ 1.., bytes) = tally.locked {
+            let message = format!(
+                "{keys} locked keys ({bytes} bytes) are copied, but also stay on the source"
+            );
+            self.report_bucket(FindingKind::Warning, message);
         }
         if options.own_data == OwnData::Keep && tally.own_versions > 0 {
             let message = format!("the target's own versions are kept: {}", tally.own_versions);
-            reporter.report(FindingKind::Warning, &subject, message);
+            self.report_bucket(FindingKind::Warning, message);
         }
         if let Some(error) = &tally.hidden_search_error {
             let message = format!(
@@ -151,7 +162,48 @@ impl Bucket {
                  are not copied, because the search for them failed: {error}. To accept \
                  that, add --skip-hidden-keys"
             );
-            reporter.report(FindingKind::Difference, &subject, message);
+            self.report_bucket(FindingKind::Difference, message);
+        }
+        Ok(())
+    }
+
+    fn report_bucket(&self, kind: FindingKind, message: impl Display) {
+        self.context
+            .reporter
+            .report(kind, format_args!("bucket {}", self.name), message);
+    }
+
+    /// Counts a listed key.
+    fn count_key(
+        &self,
+        phase: Phase,
+        KeyVersions {
+            key,
+            source,
+            target,
+        }: &KeyVersions,
+    ) {
+        let moves = self.context.options.moves;
+        self.context
+            .reporter
+            .count(|it| it.listed += source.len() as u64);
+        if moves && phase == Phase::Verify {
+            self.report_leftover(key, source);
+        }
+        let mut tally = self.tally.lock();
+        tally.listed_ms = source
+            .iter()
+            .map(|it| it.modified.as_millis())
+            .fold(tally.listed_ms, u64::max);
+        if phase != Phase::Scan {
+            return;
+        }
+        tally.source_versions += source.len() as u64;
+        tally.target_versions += target.len() as u64;
+        tally.has_imports |= target.iter().any(|it| it.is_imported);
+        if moves && is_locked(source) {
+            tally.locked.0 += 1;
+            tally.locked.1 += source.iter().map(|it| it.size).sum::<u64>();
         }
     }
 
@@ -159,7 +211,9 @@ impl Bucket {
         if self.tally.lock().hidden_search_error.is_some() {
             return;
         }
-        let found = hidden::find_below(&self.context.source, &self.name, pattern).await;
+        let has_backslashes = self.tally.lock().has_backslashes;
+        let found =
+            hidden::find_below(&self.context.source, &self.name, pattern, has_backslashes).await;
         let mut tally = self.tally.lock();
         match found {
             Ok(keys) if tally.hidden_keys.len() + keys.len() > HIDDEN_KEYS_MAX => {
@@ -172,10 +226,9 @@ impl Bucket {
 
     /// Lists the versions of one key.
     async fn list_key(&self, client: &Arc<S3Client>, key: &str) -> Result<Versions, Error> {
-        let lister = VersionLister::new(Arc::clone(client), &self.name, key).with_metadata();
-        match lister.with_page_len(KEY_PAGE_LEN).next_key().await {
+        match list_key(client, &self.name, key).await {
             Err(error) if error.code() == "NoSuchBucket" && !self.existed => Ok(Vec::new()),
-            versions => Ok(versions?.filter(|it| it[0].key == key).unwrap_or_default()),
+            versions => versions,
         }
     }
 
@@ -184,41 +237,74 @@ impl Bucket {
         let mut source = self.list_key(&self.context.source, key).await?;
         let mut target = self.list_key(&self.context.target, key).await?;
         if source.is_empty() {
+            let current = match self.describe_hidden(key, &target).await {
+                Ok(Some(current)) => current,
+                Ok(None) => return Ok(()),
+                Err(error) => return self.handle_error(phase, (key, None), error).await,
+            };
             if self.is_versioned {
                 let message = "is stored below another object, so MinIO does not list it. Only its \
                                current version is copied. For the others, remove all versions of \
                                that object from the source, and migrate again";
                 self.report_obstacle(phase, (key, None), message);
             }
-            let pair = KeyPair::new(&self.context, &self.name, key);
-            let current = match pair.source.describe(None).await {
-                Ok(current) => current,
-                Err(error) if error.is_not_found() => return Ok(()),
-                Err(error) => return self.handle_error(phase, (key, None), error).await,
-            };
             target.retain(|version| version.id == current.id);
-            // HEAD has whole seconds. A copy from before the key was hidden has the exact time.
-            let modified = Timestamp::from_millis(current.modified_nanos / NANOS_PER_MILLI);
-            let exact = target.first().map(|copy| copy.modified);
-            source.push(ListedVersion {
-                key: key.to_owned(),
-                modified: exact
-                    .filter(|it| it.as_secs() == modified.as_secs())
-                    .unwrap_or(modified),
-                id: current.id,
-                etag: current.etag,
-                size: current.size,
-                attributes: Some(current.attributes),
-                ..ListedVersion::default()
-            });
+            source.push(current);
         }
         self.resolve_key(phase, key, self.diff(phase, &source, &target))
             .await
     }
 
+    /// Returns the current version of a key that the source does not list.
+    async fn describe_hidden(
+        &self,
+        key: &str,
+        copies: &[ListedVersion],
+    ) -> Result<Option<ListedVersion>, Error> {
+        let mut version = match self
+            .context
+            .source
+            .key(&self.name, key)
+            .describe(None)
+            .await
+        {
+            Ok(current) => ListedVersion {
+                modified: Timestamp::from_millis(current.modified_nanos / NANOS_PER_MILLI),
+                id: current.id,
+                etag: current.etag,
+                size: current.size,
+                attributes: Some(current.attributes),
+                ..ListedVersion::default()
+            },
+            Err(Error::Api(error)) if !error.marker_id.is_empty() => ListedVersion {
+                id: error.marker_id,
+                is_delete_marker: true,
+                ..ListedVersion::default()
+            },
+            Err(error) if error.is_not_found() => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        key.clone_into(&mut version.key);
+        // HEAD has whole seconds, and no time for a marker. The version must follow earlier copies.
+        let is_copy = |it: &&ListedVersion| {
+            it.id == version.id
+                && (version.is_delete_marker || it.etag == version.etag)
+                && it.modified >= version.modified
+        };
+        let latest_ms = copies
+            .iter()
+            .find(|it| it.is_imported)
+            .map_or(0, |it| it.modified.as_millis());
+        version.modified = match copies.iter().find(is_copy) {
+            Some(copy) => copy.modified,
+            None => version.modified.max(Timestamp::from_millis(latest_ms + 1)),
+        };
+        Ok(Some(version))
+    }
+
     fn diff(&self, phase: Phase, source: &[ListedVersion], target: &[ListedVersion]) -> Vec<Delta> {
         let compares_data = phase == Phase::Verify && self.context.options.verifies_bytes;
-        diff(source, target, compares_data)
+        self.context.copier.diff(source, target, compares_data)
     }
 }
 
@@ -227,59 +313,59 @@ struct Walk {
     bucket: Arc<Bucket>,
     phase: Phase,
     tasks: JoinSet<Result<(), Error>>,
+    /// How many more bytes the current batch of a move may copy.
+    batch_left: u64,
 }
 
 impl Walk {
     async fn merge_listings(&mut self) -> Result<(), Error> {
         let (bucket, phase) = (Arc::clone(&self.bucket), self.phase);
         let (context, is_scan) = (&bucket.context, phase == Phase::Scan);
-        let mut source = Listing::start(Some(&context.source), &bucket.name).await?;
-        let target = Some(&context.target).filter(|_| bucket.existed || !is_scan);
-        let mut target = Listing::start(target, &bucket.name).await?;
-        let finds_hidden_keys =
-            is_scan && context.options.finds_hidden_keys && !context.source_is_sarsen;
-        let (mut patterns, mut highest) = (PatternBuilder::default(), String::new());
-        loop {
-            let order = match (source.key(), target.key()) {
-                (Some(source), Some(target)) => source.cmp(target),
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-                (None, None) => break,
-            };
-            let versions = source.take_if(order.is_le()).await?;
-            let mut copies = target.take_if(order.is_ge()).await?;
-            let key = versions
-                .iter()
-                .chain(&copies)
-                .next()
-                .map(|it| it.key.clone());
-            let key = key.unwrap_or_default();
-            if key < highest {
-                // The source listed the key too late to be matched.
-                copies = bucket.list_key(&context.target, &key).await?;
-            } else {
-                highest.clone_from(&key);
-            }
-            context
-                .reporter
-                .count(|it| it.listed += versions.len() as u64);
-            if is_scan {
-                let mut tally = bucket.tally.lock();
-                tally.source_versions += versions.len() as u64;
-                tally.target_versions += copies.len() as u64;
-                tally.has_imports |= copies.iter().any(|it| it.is_imported);
-            }
-            if finds_hidden_keys && !versions.is_empty() {
+        let target = Some((&context.target, &*bucket.name)).filter(|_| bucket.existed || !is_scan);
+        let mut listing = MergedListing::start((&context.source, &bucket.name), target, "").await?;
+        let finds_hidden_keys = is_scan
+            && context.options.finds_hidden_keys
+            && context.source_kind == ServerKind::Minio;
+        let mut patterns = PatternBuilder::default();
+        while let Some(listed) = listing.next().await? {
+            bucket.count_key(phase, &listed);
+            let KeyVersions {
+                key,
+                source,
+                target,
+            } = listed;
+            if finds_hidden_keys && !source.is_empty() {
                 self.search(patterns.push(Some(&key))).await?;
+                bucket.tally.lock().has_backslashes |= key.contains('\\');
             }
-            let deltas = bucket.diff(phase, &versions, &copies);
-            if !deltas.is_empty() {
-                let bucket = Arc::clone(&bucket);
-                self.spawn(async move { bucket.resolve_key(phase, &key, deltas).await })
-                    .await?;
+            let deltas = bucket.diff(phase, &source, &target);
+            let moves = context.options.moves && phase == Phase::Copy && !source.is_empty();
+            if moves && deltas.iter().any(|it| matches!(it, Delta::Missing { .. })) {
+                self.add_to_batch(batch_share(&source)).await?;
+            } else if !moves && deltas.is_empty() {
+                continue;
             }
+            let bucket = Arc::clone(&bucket);
+            self.spawn(async move {
+                bucket.resolve_key(phase, &key, deltas).await?;
+                if moves {
+                    bucket.release_key(&key, &source).await?;
+                }
+                Ok(())
+            })
+            .await?;
         }
         self.search(patterns.push(None)).await
+    }
+
+    /// Finishes the current batch if it has no room for `len` more bytes. A larger key moves alone.
+    async fn add_to_batch(&mut self, len: u64) -> Result<(), Error> {
+        if len > self.batch_left {
+            self.finish().await?;
+            self.batch_left = self.bucket.context.next_batch_len().await?;
+        }
+        self.batch_left = self.batch_left.saturating_sub(len);
+        Ok(())
     }
 
     async fn search(&mut self, patterns: Vec<String>) -> Result<(), Error> {
@@ -318,63 +404,5 @@ impl Walk {
             result.map_err(|error| Error::Source(error.into()))??;
         }
         Ok(())
-    }
-}
-
-/// The next key of a listing, and its share of the read-ahead.
-type ListedKey = (
-    Result<Option<Versions>, Error>,
-    Option<OwnedSemaphorePermit>,
-);
-
-/// A listing that is read ahead by a task of its own.
-struct Listing {
-    head: Option<Versions>,
-    /// Yields `Ok(None)` at the end, so that a failed task cannot be taken for it.
-    keys: mpsc::Receiver<ListedKey>,
-}
-
-impl Listing {
-    /// Starts listing a bucket. Without a client, the listing is empty.
-    async fn start(client: Option<&Arc<S3Client>>, bucket: &str) -> Result<Self, Error> {
-        let (sender, keys) = mpsc::channel(READ_AHEAD_VERSIONS);
-        let mut listing = Self { head: None, keys };
-        let Some(client) = client else {
-            return Ok(listing);
-        };
-        let mut lister = VersionLister::new(Arc::clone(client), bucket, "").with_metadata();
-        let budget = Arc::new(Semaphore::new(READ_AHEAD_VERSIONS));
-        tokio::spawn(async move {
-            loop {
-                let next = lister.next_key().await;
-                let is_last = !matches!(next, Ok(Some(_)));
-                let len = next
-                    .iter()
-                    .flatten()
-                    .map(Vec::len)
-                    .sum::<usize>()
-                    .min(READ_AHEAD_VERSIONS);
-                let permit = Arc::clone(&budget).acquire_many_owned(len as u32).await;
-                if sender.send((next, permit.ok())).await.is_err() || is_last {
-                    return;
-                }
-            }
-        });
-        listing.take_if(true).await?;
-        Ok(listing)
-    }
-
-    fn key(&self) -> Option<&str> {
-        Some(&self.head.as_ref()?.first()?.key)
-    }
-
-    /// Returns the current key's versions and advances if `condition` holds, or else no versions.
-    async fn take_if(&mut self, condition: bool) -> Result<Versions, Error> {
-        if !condition {
-            return Ok(Vec::new());
-        }
-        let stopped = || Error::Source(std::io::Error::other("the listing has stopped"));
-        let next = self.keys.recv().await.ok_or_else(stopped)?.0?;
-        Ok(std::mem::replace(&mut self.head, next).unwrap_or_default())
     }
 }

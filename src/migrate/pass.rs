@@ -7,17 +7,21 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::Method;
 use parking_lot::Mutex;
-use s3_client::{AdminRequest, Error, S3Client, array_items, str_field};
+use s3_client::{AdminRequest, Error, S3Client, ServerKind, array_items, now, str_field};
 use types::BucketName;
 
 use crate::context::{Context, Mode, Options, OwnData};
+use crate::history::{Condition, Seal, source_hold};
 use crate::objects::Bucket;
 use crate::report::{FindingKind, Phase, Reporter};
-use crate::settings::{Settings, Stage};
-use crate::state::{State, create_bucket};
+use crate::settings::{Settings, Stage, resume_source, suspend_source};
+use crate::site::SiteInfo;
+use crate::state::{STATE_BUCKET, State, create_bucket};
 
 /// How many buckets are listed concurrently. They share the workers.
 const CONCURRENT_BUCKETS: usize = 4;
+/// How far the clock of a server that accepts this host's signatures can be ahead, in milliseconds.
+const CLOCK_SKEW_MAX_MS: u64 = 900_000;
 
 /// Runs one pass from `source` to `target`. Findings and progress go to `reporter`.
 ///
@@ -34,10 +38,18 @@ pub fn run(
     reporter: Arc<Reporter>,
 ) -> BoxFuture<'static, Result<(), Error>> {
     async move {
-        let context = Context::connect((source, target), options, reporter).await?;
-        let mut pass = Pass::scan(Arc::new(context)).await?;
+        let mut context = Context::connect((source, target), options, reporter).await?;
+        let state = State::load(&context).await?;
+        // The former source has the change times of its own clients from before the migration.
+        context.copier.overrides_changes |= state.is_reversed();
+        let mut pass = Pass::scan(Arc::new(context), state).await?;
         match pass.context.options.mode {
-            Mode::Check => pass.settings.report_forecast(&pass.context, &pass.state),
+            Mode::Check => {
+                pass.settings
+                    .withhold_due_rules(&pass.context, &pass.state)
+                    .await?;
+                pass.settings.report_forecast(&pass.context, &pass.state);
+            }
             Mode::Presync => {
                 pass.copy().await?;
                 pass.settings.report_obstacles(&pass.context, &pass.state);
@@ -57,34 +69,31 @@ struct Pass {
     state: State,
     settings: Settings,
     buckets: Vec<Arc<Bucket>>,
+    /// Whether the target has buckets that no pass has written.
+    has_own_buckets: bool,
+    /// When the pass started, in Unix milliseconds.
+    started_ms: u64,
 }
 
 impl Pass {
     /// Compares both deployments without changing either.
-    async fn scan(context: Arc<Context>) -> Result<Self, Error> {
-        let mut state = State::load(&context).await?;
-        let mut names = context.list_buckets(&context.source).await?;
+    async fn scan(context: Arc<Context>, mut state: State) -> Result<Self, Error> {
+        let (options, started_ms, had_record) =
+            (&context.options, now().as_millis(), !state.is_empty());
         let existing = context.list_buckets(&context.target).await?;
-        if let Some(name) = context.options.buckets.difference(&names).next() {
-            let source = context.source.name();
-            return Err(Error::Config(format!("`{source}` has no bucket `{name}`")));
+        let names = select_buckets(&context, &mut state, &existing).await?;
+        let settings =
+            Settings::read(&context, &state, names.clone(), options.copies_identities).await?;
+        if options.moves {
+            check_movable(&context, &settings, &names).await?;
+            for name in &names {
+                state.history_mut(name).seal = Some(Seal::Moved);
+            }
         }
-        names.retain(|name| {
-            let error = BucketName::parse(name).err();
-            let report = |error| report_bucket(&context, FindingKind::Difference, name, error);
-            error.map(report).is_none()
-        });
-        for name in existing.difference(&names) {
-            let message = match state.owns_bucket(name) {
-                true => "was deleted from the source, but is kept; `rb --force` removes it",
-                false => "exists only on the target, and is kept",
-            };
-            report_bucket(&context, FindingKind::Warning, name, message);
-        }
-        for name in names.difference(&existing) {
-            Settings::forget_bucket(name, &mut state);
-        }
-        let settings = Settings::read(&context, names.clone()).await?;
+        let all_buckets = context.target.list_buckets().await?;
+        let has_own_buckets = all_buckets
+            .iter()
+            .any(|(name, _)| name != STATE_BUCKET && !state.owns_bucket(name));
         if settings.source_has_identity(context.source.access_key()) {
             let source = context.source.name();
             return Err(Error::Config(format!(
@@ -99,6 +108,7 @@ impl Pass {
             is_versioned: settings.source_is_versioned(&name),
             has_lifecycle: settings.target_has_lifecycle(&name),
             tally: Mutex::default(),
+            history: state.history(&name),
             name,
         };
         let buckets = names.into_iter().map(describe).map(Arc::new).collect();
@@ -107,19 +117,26 @@ impl Pass {
             state,
             settings,
             buckets,
+            has_own_buckets,
+            started_ms,
         };
         pass.walk(Phase::Scan, |_| true).await?;
         let has_imports = pass.buckets.iter().any(|it| it.tally.lock().has_imports);
         pass.state.is_lost = pass.context.options.own_data != OwnData::Overwrite
-            && (pass.state.is_lost || (has_imports && pass.state.is_empty()));
-        pass.withhold_harmful_settings();
+            && (pass.state.is_lost || (has_imports && !had_record));
+        pass.withhold_harmful_settings().await?;
         pass.report_missing_services().await;
         Ok(pass)
     }
 
-    fn withhold_harmful_settings(&mut self) {
+    async fn withhold_harmful_settings(&mut self) -> Result<(), Error> {
+        let options = &self.context.options;
+        self.settings.hold = source_hold(options, self.context.source_condition().await?);
         self.settings
             .withhold_unsafe_grants(&self.context, &self.state);
+        let is_shared = self.has_own_buckets && options.own_data == OwnData::Keep;
+        self.settings
+            .withhold_admin_grants(&self.context, &self.state, is_shared);
         for bucket in &self.buckets {
             let tally = bucket.tally.lock();
             if tally.is_incomplete {
@@ -129,11 +146,43 @@ impl Pass {
                 self.settings.protect_own_data(&bucket.name);
             }
         }
+        Ok(())
+    }
+
+    /// Stores what the walks have found, and what the next ones are about to change.
+    async fn record_histories(&mut self) -> Result<(), Error> {
+        let context = &self.context;
+        for bucket in &self.buckets {
+            let (history, tally) = (self.state.history_mut(&bucket.name), bucket.tally.lock());
+            let listed_ms = tally.listed_ms.min(now().as_millis() + CLOCK_SKEW_MAX_MS);
+            history.listed_ms = history.listed_ms.max(listed_ms);
+            history.is_complete &= tally.writes == 0;
+            history.is_damaged =
+                tally.is_damaged || history.is_damaged && !context.options.confirms_removals();
+            // MinIO does not mark the versions that a pass has written.
+            if context.copier.target_kind == ServerKind::Minio && tally.own_versions == 0 {
+                history.shared_ms = Some(history.listed_ms);
+            }
+        }
+        self.state.save(context).await
+    }
+
+    /// Records the final pass, after which clients may depend on the target's copy alone.
+    async fn seal(&mut self) -> Result<(), Error> {
+        for bucket in &self.buckets {
+            let (history, tally) = (self.state.history_mut(&bucket.name), bucket.tally.lock());
+            history.seal = history.seal.max(Some(Seal::Final));
+            history.is_complete = !tally.is_incomplete;
+            let is_equal = history.is_complete && !tally.has_obstacles;
+            history.verified_ms = is_equal.then_some(history.listed_ms.min(self.started_ms));
+        }
+        self.state.save(&self.context).await
     }
 
     /// Applies the settings that the copy needs, and copies the versions.
     async fn copy(&mut self) -> Result<(), Error> {
-        let (context, options) = (&self.context, &self.context.options);
+        let context = &Arc::clone(&self.context);
+        let options = &context.options;
         let has_own_data = |bucket: &Arc<Bucket>| bucket.tally.lock().own_versions > 0;
         if options.own_data == OwnData::Refuse && self.buckets.iter().any(has_own_data) {
             return Err(Error::Config(format!(
@@ -145,20 +194,42 @@ impl Pass {
         for bucket in self.buckets.iter().filter(|bucket| !has_own_data(bucket)) {
             self.state.add_bucket(&bucket.name);
         }
-        self.state.save(context).await?;
+        self.record_histories().await?;
         let mut paused = BTreeSet::new();
         for bucket in &self.buckets {
             if !bucket.existed {
-                create_bucket(&context.target, &bucket.name).await?;
+                // MinIO cannot enable object lock later.
+                let with_lock = context.copier.target_kind == ServerKind::Minio
+                    && self.settings.source_has_lock(&bucket.name);
+                create_bucket(&context.target, &bucket.name, with_lock).await?;
             }
             // The settings of a deployment that is in use stay in force.
-            if options.own_data != OwnData::Keep && bucket.has_work() {
+            if options.own_data != OwnData::Keep && bucket.tally.lock().writes > 0 {
                 paused.insert(bucket.name.clone());
             }
         }
         let stage = Stage::BeforeCopy(&paused);
         self.settings.apply(context, &mut self.state, stage).await?;
-        self.walk(Phase::Copy, Bucket::has_work).await
+        context.reporter.begin(Phase::Copy);
+        self.move_buckets().await?;
+        if !options.moves {
+            self.walk(Phase::Copy, Bucket::has_work).await?;
+        }
+        self.record_histories().await
+    }
+
+    /// Moves one bucket after the other. Without `--move`, only ends a move that was interrupted.
+    async fn move_buckets(&mut self) -> Result<(), Error> {
+        let context = &self.context;
+        for bucket in &self.buckets {
+            let mut result = Ok(());
+            if context.options.moves {
+                suspend_source(context, &mut self.state, &bucket.name).await?;
+                result = Arc::clone(bucket).walk(Phase::Copy).await;
+            }
+            result.and(resume_source(context, &mut self.state, &bucket.name).await)?;
+        }
+        Ok(())
     }
 
     /// Verifies the versions, then applies and verifies all settings.
@@ -169,19 +240,30 @@ impl Pass {
             false => |bucket| !bucket.is_verified(),
         };
         self.walk(Phase::Verify, select).await?;
+        self.seal().await?;
         // The source may have changed during the copy, which can take days.
         let context = &self.context;
         let mut names = context.list_buckets(&context.source).await?;
         names.retain(|name| {
             let is_known = self.buckets.iter().any(|bucket| bucket.name == *name);
-            if !is_known && BucketName::parse(name).is_ok() {
+            if !is_known && BucketName::parse(name).is_ok() && !self.state.history(name).is_reversed
+            {
                 let message = "was created during this pass. Migrate again";
                 report_bucket(context, FindingKind::Difference, name, message);
             }
             is_known
         });
-        self.settings = Settings::read(context, names).await?;
-        self.withhold_harmful_settings();
+        self.settings = Settings::read(
+            context,
+            &self.state,
+            names,
+            context.options.copies_identities,
+        )
+        .await?;
+        self.withhold_harmful_settings().await?;
+        self.settings
+            .withhold_due_rules(&self.context, &self.state)
+            .await?;
         self.settings
             .apply(&self.context, &mut self.state, Stage::AfterCopy)
             .await?;
@@ -256,6 +338,62 @@ impl Pass {
             }
         }
     }
+}
+
+/// Returns the source's buckets that the pass covers, and reports the others.
+async fn select_buckets(
+    context: &Context,
+    state: &mut State,
+    existing: &BTreeSet<String>,
+) -> Result<BTreeSet<String>, Error> {
+    let mut names = context.list_buckets(&context.source).await?;
+    if let Some(name) = context.options.buckets.difference(&names).next() {
+        let source = context.source.name();
+        return Err(Error::Config(format!("`{source}` has no bucket `{name}`")));
+    }
+    names.retain(|name| {
+        let error = BucketName::parse(name).err();
+        let report = |error| report_bucket(context, FindingKind::Difference, name, error);
+        error.map(report).is_none()
+    });
+    for name in existing.difference(&names) {
+        let message = match state.owns_bucket(name) {
+            true => "was deleted from the source, but is kept; `rb --force` removes it",
+            false => "exists only on the target, and is kept",
+        };
+        report_bucket(context, FindingKind::Warning, name, message);
+    }
+    for name in names.difference(existing) {
+        Settings::forget_bucket(name, state);
+    }
+    for name in names.extract_if(.., |name| state.history(name).is_reversed) {
+        let message =
+            "is left out, because its migration in the other direction has had no final pass";
+        report_bucket(context, FindingKind::Warning, &name, message);
+    }
+    Ok(names)
+}
+
+/// Fails if deleting from the source could destroy another copy, or leave a weak one as the last.
+async fn check_movable(
+    context: &Context,
+    settings: &Settings,
+    buckets: &BTreeSet<String>,
+) -> Result<(), Error> {
+    let obstacle = if let Some(name) = buckets.iter().find(|it| settings.source_replicates(it)) {
+        format!(
+            "the replication rules of `{name}` could delete its replicas too. Remove them first"
+        )
+    } else if context.source_condition().await? == Condition::Degraded {
+        "the source has offline or healing drives. Repair it first".to_owned()
+    } else if SiteInfo::fetch(&context.target).await?.is_degraded() {
+        "the target has offline or healing drives. Repair it first".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Error::Config(format!(
+        "nothing was moved, because {obstacle}"
+    )))
 }
 
 fn report_bucket(

@@ -13,6 +13,10 @@ const VERSION_COST: u64 = 256 << 10;
 pub enum FindingKind {
     /// The operator should know, but the migration can be complete.
     Warning,
+    /// A version or setting was removed from the target.
+    Removal,
+    /// A comparison has copied or updated a version.
+    Repair,
     /// An operation failed. Another pass retries it.
     Failure,
     /// The target differs from the source, or would still differ after a pass.
@@ -63,6 +67,14 @@ pub struct Progress {
     pub versions_updated: u64,
     /// The versions that were removed from the target, or would be in a check.
     pub versions_removed: u64,
+    /// The versions that the target lacks because no replication rule selects them.
+    pub versions_skipped: u64,
+    /// The versions that a move has deleted from the source.
+    pub versions_freed: u64,
+    /// Their size in bytes.
+    pub bytes_freed: u64,
+    /// The number of tasks that wait for free space on the target.
+    pub waiting_for_space: u64,
     /// The identities and bucket settings that were changed, or would be in a check.
     pub settings_changed: u64,
     /// The number of [`FindingKind::Failure`] findings.
@@ -121,9 +133,25 @@ impl Reporter {
         });
     }
 
-    pub(crate) fn report_finding(&self, finding: &Finding) {
+    /// Reports a key, or one of its versions.
+    pub(crate) fn report_version(
+        &self,
+        kind: FindingKind,
+        bucket: &str,
+        (key, id): (&str, Option<&str>),
+        message: impl Display,
+    ) {
+        self.report_finding(&Finding {
+            kind,
+            subject: format!("{bucket}/{key}"),
+            version_id: id.map(str::to_owned),
+            message: message.to_string(),
+        });
+    }
+
+    fn report_finding(&self, finding: &Finding) {
         self.count(|it| match finding.kind {
-            FindingKind::Warning => {}
+            FindingKind::Warning | FindingKind::Removal | FindingKind::Repair => {}
             FindingKind::Failure => it.failures += 1,
             FindingKind::Difference => it.differences += 1,
         });

@@ -1,18 +1,22 @@
 //! Reconciles identities and bucket settings with a three-way comparison: the source, the target,
 //! and what an earlier pass left on the target.
 
+mod admin_grants;
 mod bucket;
 mod identity;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use s3_client::{Error, S3Client};
+use s3_client::{Error, S3Client, ServerKind};
 use serde_json::Value;
 
+use self::admin_grants::{is_admin_grant, restricts};
 use self::bucket::BucketSetting;
+pub(crate) use self::bucket::{resume_source, suspend_source};
 use self::identity::IdentityKind;
 use crate::context::{Context, OwnData};
+use crate::history::Hold;
 use crate::report::FindingKind;
 use crate::state::State;
 
@@ -66,13 +70,17 @@ impl Entry {
 struct Snapshot(BTreeMap<Setting, Entry>);
 
 impl Snapshot {
+    /// Reads the settings of `buckets`, and the identities if the name of `root` is given.
     async fn read(
         context: &Context,
         client: &S3Client,
         buckets: &BTreeSet<String>,
+        root: Option<&str>,
     ) -> Result<Self, Error> {
-        let mut entries = identity::read(client).await?;
-        entries.extend(bucket::read(client, buckets, &context.target_arns).await?);
+        let mut entries = bucket::read(client, buckets, &context.target_arns).await?;
+        if let Some(root) = root {
+            entries.extend(identity::read(client, root).await?);
+        }
         Ok(Self(entries))
     }
 
@@ -118,27 +126,155 @@ enum Action {
 type Change<'a> = (&'a Setting, Option<&'a Entry>);
 
 /// The settings of both deployments.
+#[derive(Default)]
 pub(crate) struct Settings {
     buckets: BTreeSet<String>,
     source: Snapshot,
     target: Snapshot,
     /// The source's values that must not be applied, with the reasons.
     withheld: BTreeMap<Setting, &'static str>,
+    /// Why settings that the source lacks are not removed.
+    pub(crate) hold: Option<Hold>,
+    with_identities: bool,
+    /// The versioning that a versioned bucket needs during a copy. MinIO accepts no foreign versions
+    /// while it is suspended.
+    versioning_for_copy: Option<Entry>,
 }
 
 impl Settings {
-    /// Reads all identities, and the settings of `buckets`.
-    pub(crate) async fn read(context: &Context, buckets: BTreeSet<String>) -> Result<Self, Error> {
-        let (source, target) = tokio::try_join!(
-            Snapshot::read(context, &context.source, &buckets),
-            Snapshot::read(context, &context.target, &buckets),
+    /// Reads the settings of `buckets`, and optionally all identities.
+    pub(crate) async fn read(
+        context: &Context,
+        state: &State,
+        buckets: BTreeSet<String>,
+        with_identities: bool,
+    ) -> Result<Self, Error> {
+        let (mut source, target) = tokio::try_join!(
+            Snapshot::read(
+                context,
+                &context.source,
+                &buckets,
+                Some(context.source.access_key()).filter(|_| with_identities)
+            ),
+            Snapshot::read(
+                context,
+                &context.target,
+                &buckets,
+                Some(&*context.target_root).filter(|_| with_identities)
+            ),
         )?;
+        for name in &buckets {
+            bucket::restore_suspended(
+                &mut source,
+                name,
+                &state.history(name),
+                &context.target_arns,
+            );
+        }
+        let is_minio = context.copier.target_kind == ServerKind::Minio;
         Ok(Self {
             buckets,
             source,
             target,
-            withheld: BTreeMap::new(),
+            with_identities,
+            versioning_for_copy: is_minio.then(bucket::enabled_versioning).flatten(),
+            ..Self::default()
         })
+    }
+
+    /// Returns whether a bucket has object lock on the source.
+    pub(crate) fn source_has_lock(&self, bucket: &str) -> bool {
+        self.source.0.contains_key(&Setting::Bucket(
+            bucket.to_owned(),
+            BucketSetting::ObjectLock,
+        ))
+    }
+
+    /// Returns whether the source replicates a bucket, and so may pass deletions on.
+    pub(crate) fn source_replicates(&self, bucket: &str) -> bool {
+        self.source.0.contains_key(&Setting::Bucket(
+            bucket.to_owned(),
+            BucketSetting::Replication,
+        ))
+    }
+
+    /// Withholds the lifecycle rules that would expire versions as soon as they are applied. The
+    /// source has kept those versions, and may read the rules differently.
+    pub(crate) async fn withhold_due_rules(
+        &mut self,
+        context: &Context,
+        state: &State,
+    ) -> Result<(), Error> {
+        if context.options.applies_due_rules || context.copier.target_kind != ServerKind::Sarsen {
+            return Ok(());
+        }
+        for name in &self.buckets {
+            let setting = Setting::Bucket(name.clone(), BucketSetting::Lifecycle);
+            if let Some(rules) = self.intended(&setting, Stage::AfterCopy).flatten()
+                && self.decide(&setting, Some(rules), state, context.options.own_data)
+                    == Action::Change
+                && bucket::report_due_versions(context, name, rules).await?
+            {
+                let reason = "it would expire versions at once that the source has kept. Correct the \
+                              rules there, or add --apply-lifecycle";
+                self.withheld.insert(setting, reason);
+            }
+        }
+        Ok(())
+    }
+
+    /// On a target that is shared with others, withholds what would let the source's administrators
+    /// control it. `has_own_buckets` makes it count as shared without identities of its own.
+    pub(crate) fn withhold_admin_grants(
+        &mut self,
+        context: &Context,
+        state: &State,
+        has_own_buckets: bool,
+    ) {
+        let is_identity = |it: &&Setting| matches!(it, Setting::Identity(..));
+        let differs = |it: &&Setting| self.source.value(it) != self.target.value(it);
+        let is_own =
+            |it: &Setting| self.target.value(it).is_some() && !state.knows(&it.to_string());
+        let is_shared = has_own_buckets
+            || self
+                .target
+                .0
+                .keys()
+                .filter(is_identity)
+                .filter(differs)
+                .any(is_own);
+        if !is_shared
+            || context.options.trusts_admins
+            || context.options.own_data == OwnData::Overwrite
+        {
+            return;
+        }
+        let changes = self
+            .source
+            .0
+            .iter()
+            .filter(|(it, entry)| is_identity(it) && differs(it) && entry.canonical.is_some());
+        let (grants, others): (Vec<_>, Vec<_>) = changes
+            .partition(|(it, entry)| is_admin_grant(it, entry, [&self.source, &self.target]));
+        let mut withhold = |entries: &[(&Setting, _)], reason| {
+            for (setting, _) in entries {
+                self.withheld.entry((*setting).clone()).or_insert(reason);
+            }
+        };
+        withhold(
+            &grants,
+            "it has root's or an administrator's rights, or redefines a built-in policy, and the \
+             target has other users. Add --trust-admins or --skip-identities",
+        );
+        if grants
+            .iter()
+            .any(|(it, entry)| restricts(it, entry, &self.source))
+        {
+            withhold(
+                &others,
+                "a policy that may restrict it is not applied either",
+            );
+        }
     }
 
     /// Returns whether lifecycle rules on the target can create delete markers in a bucket.
@@ -177,7 +313,7 @@ impl Settings {
     /// Withholds what could grant more on the target than on the source, or than it does now.
     pub(crate) fn withhold_unsafe_grants(&mut self, context: &Context, state: &State) {
         let overwrites = context.options.own_data == OwnData::Overwrite;
-        let root = Setting::Identity(IdentityKind::User, context.target.access_key().to_owned());
+        let root = Setting::Identity(IdentityKind::User, context.target_root.clone());
         let is_foreign = |it: &Setting| match self.target.value(it) {
             Some(value) => {
                 !overwrites && !state.knows(&it.to_string()) && Some(value) != self.source.value(it)
@@ -227,6 +363,9 @@ impl Settings {
             return Some(entry);
         };
         match kind.timing() {
+            _ if *kind == BucketSetting::Versioning && entry.is_some() && paused.contains(name) => {
+                Some(self.versioning_for_copy.as_ref().or(entry))
+            }
             Timing::Early => Some(entry),
             Timing::Paused if paused.contains(name) => Some(None),
             _ => None,
@@ -250,7 +389,8 @@ impl Settings {
             // The target's own clients may have come to depend on it.
             Action::KeepOwn
         } else if own == OwnData::Overwrite || state.is_untouched(&name, current) {
-            Action::Change
+            let hold = self.hold.filter(|_| !self.source.0.contains_key(setting));
+            hold.map_or(Action::Change, |it| Action::Withhold(it.explain()))
         } else if to.is_none() && !state.knows(&name) {
             Action::KeepOwn
         } else {
@@ -273,6 +413,8 @@ impl Settings {
 
     /// Discards the record of a bucket that the target does not have.
     pub(crate) fn forget_bucket(bucket: &str, state: &mut State) {
+        let history = state.history_mut(bucket);
+        (history.verified_ms, history.is_complete) = (None, false);
         for kind in BucketSetting::ALL {
             state.confirm(Setting::Bucket(bucket.to_owned(), kind).to_string(), None);
         }
@@ -302,12 +444,21 @@ impl Settings {
             identity::apply(context, &changes, &self.target).await?;
             bucket::apply(context, &changes, self).await?;
             let changed: Vec<_> = changes.iter().map(|(it, _)| (*it).clone()).collect();
-            let after = Snapshot::read(context, &context.target, &self.buckets).await?;
-            let count = changed
+            let root = Some(&*context.target_root).filter(|_| self.with_identities);
+            let after = Snapshot::read(context, &context.target, &self.buckets, root).await?;
+            for setting in changed
                 .iter()
-                .filter(|it| after.value(it) != self.target.value(it));
-            let count = count.count() as u64;
-            context.reporter.count(|it| it.settings_changed += count);
+                .filter(|it| after.value(it) != self.target.value(it))
+            {
+                context.reporter.count(|it| it.settings_changed += 1);
+                if !self.source.0.contains_key(setting) {
+                    context.reporter.report(
+                        FindingKind::Removal,
+                        setting,
+                        "the source does not have it",
+                    );
+                }
+            }
             self.target = after;
             known.extend(changed);
         }
@@ -364,6 +515,11 @@ impl Settings {
             let to = self.intended(setting, Stage::AfterCopy).flatten();
             let is_outdated = state.is_untouched(&setting.to_string(), self.target.value(setting));
             match self.decide(setting, to, state, own) {
+                Action::Withhold(reason) if entry.is_none() => reporter.report(
+                    FindingKind::Difference,
+                    setting,
+                    format_args!("is not removed, because {reason}"),
+                ),
                 Action::Withhold(reason) => reporter.report(
                     FindingKind::Difference,
                     setting,
@@ -431,16 +587,30 @@ impl Setting {
     }
 }
 
-/// Sorts the lists of strings in a policy, which MinIO returns in varying order.
-fn sort_policy(policy: &mut Value) {
+/// Spells a policy as MinIO returns it, with lists in place of single values, and sorts those lists.
+fn normalize_policy(policy: &mut Value) {
     match policy {
         Value::Array(items) if items.iter().all(Value::is_string) => {
             items.sort_by(|a, b| a.as_str().cmp(&b.as_str()));
+            items.dedup();
         }
-        Value::Array(items) => items.iter_mut().for_each(sort_policy),
+        Value::Array(items) => items.iter_mut().for_each(normalize_policy),
         Value::Object(fields) => {
+            fields.retain(|name, value| name != "Sid" || value != "");
             fields.sort_keys();
-            fields.values_mut().for_each(sort_policy);
+            for (name, value) in fields.iter_mut() {
+                // The key of a condition has a colon.
+                let is_list = ["Statement", "Action", "Resource", "AWS"]
+                    .iter()
+                    .any(|it| name.ends_with(it))
+                    || name.contains(':') && !value.is_object();
+                if name == "Principal" && value == "*" {
+                    *value = serde_json::json!({ "AWS": "*" });
+                } else if is_list && !value.is_array() && !value.is_null() {
+                    *value = Value::Array(vec![value.take()]);
+                }
+            }
+            fields.values_mut().for_each(normalize_policy);
         }
         _ => {}
     }
@@ -469,10 +639,9 @@ mod tests {
             (None, Some("b"), Some("a"), Action::KeepConflict),
         ] {
             let settings = Settings {
-                buckets: BTreeSet::new(),
                 source: snapshot(source),
                 target: snapshot(target),
-                withheld: BTreeMap::new(),
+                ..Settings::default()
             };
             let mut state = State::default();
             state.confirm(setting.to_string(), left);

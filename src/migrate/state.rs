@@ -1,4 +1,4 @@
-//! The record, stored on the target, of the settings that earlier passes wrote.
+//! The record, stored on the target, of what earlier passes wrote.
 //!
 //! It distinguishes a change on the source, which a pass copies, from a change on the target, which
 //! it keeps. Without it, everything on the target counts as the target's own.
@@ -11,7 +11,8 @@ use s3_client::{ApiRequest, Error, S3Client, encrypt_request};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::context::Context;
+use crate::context::{Context, Mode, OwnData};
+use crate::history::History;
 use crate::report::FindingKind;
 
 /// The bucket on the target that has one record per source, named after its deployment ID.
@@ -20,74 +21,202 @@ pub const STATE_BUCKET: &str = "sarsen-migration";
 /// The stored JSON document. It is encrypted with the secret key of the target's alias, so that
 /// users with access to all buckets can neither read nor forge it.
 #[derive(Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 struct Record {
     /// The buckets whose imported versions all come from this source.
     buckets: BTreeSet<String>,
     /// By setting, the digests of the values that a pass left or was about to write.
     settings: BTreeMap<String, BTreeSet<String>>,
+    histories: BTreeMap<String, History>,
+    /// See [`SiteInfo::identify_drives`](crate::site::SiteInfo::identify_drives).
+    source_drives: BTreeSet<String>,
+    /// How often the direction has changed. Of the two deployments' records, the higher one counts.
+    reversals: u64,
+    /// Whether a move has replaced a record that was lost.
+    is_partial: bool,
 }
 
-/// The record, and its last stored value.
+impl Record {
+    /// Returns the record for the opposite direction.
+    fn reverse(mut self) -> Self {
+        for name in &self.buckets {
+            self.histories.entry(name.clone()).or_default();
+        }
+        let histories = self
+            .histories
+            .into_iter()
+            .map(|(name, it)| (name, it.reverse()));
+        Self {
+            histories: histories.collect(),
+            source_drives: BTreeSet::new(),
+            reversals: self.reversals + 1,
+            ..self
+        }
+    }
+}
+
+/// Returns the ETag of a record, and its content unless another secret key has encrypted it.
+async fn fetch(
+    client: &S3Client,
+    source_id: &str,
+) -> Result<Option<(String, Option<Record>)>, Error> {
+    let response = match client
+        .send(&ApiRequest::new(Method::GET, STATE_BUCKET, source_id))
+        .await
+    {
+        Err(error) if error.is_not_found() => return Ok(None),
+        response => response?,
+    };
+    let json = decrypt_payload(client.require_secret()?, &response.body);
+    Ok(Some((
+        response.header("etag").to_owned(),
+        json.and_then(|it| serde_json::from_slice(&it).ok()),
+    )))
+}
+
+impl Context {
+    /// Fails if another pass has written the record since this one did.
+    pub(crate) async fn check_record_unchanged(&self) -> Result<(), Error> {
+        let stored = self
+            .target
+            .key(STATE_BUCKET, &self.source_id)
+            .head(None)
+            .await?;
+        if stored.as_ref().map_or("", |it| it.header("etag")) != *self.record_etag.lock() {
+            return Err(Error::Config(
+                "another pass has changed the record of the migration. Run one at a time"
+                    .to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// The record, and its last stored value. The default value is never stored.
 #[derive(Default)]
 pub(crate) struct State {
     current: Record,
-    stored: Record,
-    /// Whether earlier passes ran, but their record is gone or unreadable. None is stored then.
+    stored: Option<Record>,
+    /// Whether earlier passes ran, but their record is gone or unreadable. Only a move stores one then.
     pub(crate) is_lost: bool,
 }
 
 impl State {
-    /// Returns whether `client` has been the target of a migration from `source_id`.
-    pub(crate) async fn exists(client: &S3Client, source_id: &str) -> Result<bool, Error> {
-        let request = ApiRequest::new(Method::HEAD, STATE_BUCKET, source_id);
-        match client.send(&request).await {
-            Err(error) if error.is_not_found() => Ok(false),
-            result => result.map(|_| true),
-        }
-    }
-
+    /// Reads the record, or derives it from a finished migration in the other direction.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Config`] if the options could delete unrelated data, or the arguments seem swapped.
     pub(crate) async fn load(context: &Context) -> Result<Self, Error> {
-        let request = ApiRequest::new(Method::GET, STATE_BUCKET, &context.source_id);
-        let response = match context.target.send(&request).await {
-            Err(error) if error.is_not_found() => return Ok(Self::default()),
-            response => response?,
+        let (old, new, options) = (
+            context.source.name(),
+            context.target.name(),
+            &context.options,
+        );
+        let (own, opposite) = tokio::try_join!(
+            fetch(&context.target, &context.source_id),
+            fetch(&context.source, &context.target_id)
+        )?;
+        let (etag, stored) = own.unwrap_or_default();
+        let current = match opposite.map(|(_, record)| record.unwrap_or_default()) {
+            Some(it)
+                if stored
+                    .as_ref()
+                    .is_some_and(|own| own.reversals >= it.reversals) =>
+            {
+                stored.clone()
+            }
+            Some(it) if it.histories.values().any(|it| !it.suspended.is_empty()) => {
+                return Err(Error::Config(format!(
+                    "a move from `{new}` was interrupted. Finish it, or end it with `migrate {new} {old} --bucket NAME`"
+                )));
+            }
+            Some(it) if it.histories.values().any(|it| it.seal.is_some()) => Some(it.reverse()),
+            Some(_) if options.own_data != OwnData::Keep => {
+                return Err(Error::Config(format!(
+                    "no final pass from `{new}` to `{old}` is on record, so the arguments seem to be \
+                     swapped. To copy back nevertheless, add --merge"
+                )));
+            }
+            _ => stored.clone(),
         };
-        let json = decrypt_payload(context.target.require_secret()?, &response.body);
-        let Some(stored) = json.and_then(|it| serde_json::from_slice::<Record>(&it).ok()) else {
+        let is_unknown = current.as_ref().is_none_or(|it| it.is_partial);
+        if is_unknown
+            && options.own_data == OwnData::Overwrite
+            && !options.is_forced
+            && options.mode != Mode::Check
+        {
+            return Err(Error::Config(format!(
+                "`{new}` has no record of a migration from `{old}`, so --overwrite could delete \
+                 unrelated data. Preview it with --check, then add --force"
+            )));
+        }
+        let is_lost = is_unknown && !etag.is_empty();
+        if is_lost {
             let message = "the record of earlier passes was written with another secret key, so \
                            this pass treats what they copied as the target's own data";
-            let kind = FindingKind::Warning;
-            context.reporter.report(kind, STATE_BUCKET, message);
-            return Ok(Self {
-                is_lost: true,
-                ..Self::default()
-            });
-        };
-        let current = stored.clone();
+            context
+                .reporter
+                .report(FindingKind::Warning, STATE_BUCKET, message);
+        }
+        let current = current.unwrap_or_default();
+        *context.record_etag.lock() = etag;
+        context
+            .source_drives
+            .lock()
+            .await
+            .known
+            .clone_from(&current.source_drives);
         Ok(Self {
             current,
-            stored,
-            is_lost: false,
+            stored: Some(stored.unwrap_or_default()),
+            is_lost,
         })
     }
 
     /// Stores the record if it has changed.
     pub(crate) async fn save(&mut self, context: &Context) -> Result<(), Error> {
-        if self.is_lost || self.current == self.stored {
+        if self.is_lost && !context.options.moves && !self.current.is_partial {
+            return Ok(());
+        }
+        self.current.is_partial = self.is_lost;
+        self.current
+            .source_drives
+            .clone_from(&context.source_drives.lock().await.known);
+        if self.stored.as_ref().is_none_or(|it| *it == self.current) {
             return Ok(());
         }
         let json = serde_json::json!(self.current).to_string();
         let body = encrypt_request(context.target.require_secret()?, json.as_bytes())?;
-        create_bucket(&context.target, STATE_BUCKET).await?;
+        create_bucket(&context.target, STATE_BUCKET, false).await?;
         let request = ApiRequest::new(Method::PUT, STATE_BUCKET, &context.source_id);
-        context.target.send(&request.body(body)).await?;
-        self.stored.clone_from(&self.current);
+        context.check_record_unchanged().await?;
+        let response = context.target.send(&request.body(body)).await?;
+        *context.record_etag.lock() = response.header("etag").to_owned();
+        self.stored = Some(self.current.clone());
         Ok(())
     }
 
     /// Returns whether no record was found.
     pub(crate) fn is_empty(&self) -> bool {
-        self.stored == Record::default()
+        self.current == Record::default()
+    }
+
+    pub(crate) fn history(&self, bucket: &str) -> History {
+        self.current
+            .histories
+            .get(bucket)
+            .cloned()
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn history_mut(&mut self, bucket: &str) -> &mut History {
+        self.current.histories.entry(bucket.to_owned()).or_default()
+    }
+
+    /// Returns whether the target was the source of an earlier migration.
+    pub(crate) fn is_reversed(&self) -> bool {
+        self.current.reversals > 0
     }
 
     pub(crate) fn owns_bucket(&self, name: &str) -> bool {
@@ -136,8 +265,19 @@ fn digest(value: Option<&str>) -> String {
 }
 
 /// Creates a bucket unless it exists.
-pub(crate) async fn create_bucket(client: &S3Client, name: &str) -> Result<(), Error> {
-    match client.send(&ApiRequest::new(Method::PUT, name, "")).await {
+pub(crate) async fn create_bucket(
+    client: &S3Client,
+    name: &str,
+    with_lock: bool,
+) -> Result<(), Error> {
+    let mut request = ApiRequest::new(Method::PUT, name, "");
+    if with_lock {
+        request = request.header(
+            "x-amz-bucket-object-lock-enabled",
+            http::HeaderValue::from_static("true"),
+        );
+    }
+    match client.send(&request).await {
         Err(error) if error.code() == "BucketAlreadyOwnedByYou" => Ok(()),
         result => result.map(drop),
     }

@@ -11,7 +11,7 @@ use store::{Error, ListedVersion, Store};
 use tokio::sync::mpsc;
 use types::ObjectKey;
 
-use crate::status::{Status, Version};
+use crate::status::{Status, Version, targets_of};
 
 /// The number of versions whose receipts are read concurrently.
 const CONCURRENCY: usize = 16;
@@ -20,11 +20,20 @@ const CONCURRENCY: usize = 16;
 pub(crate) struct Backlog {
     pub(crate) store: Arc<Store>,
     pub(crate) bucket: Bucket,
-    pub(crate) prefix: String,
+    pub(crate) filter: BacklogFilter,
+}
+
+/// Selects the versions of a backlog listing.
+#[derive(Debug, PartialEq, Eq)]
+pub struct BacklogFilter {
+    /// The prefix of their keys.
+    pub prefix: String,
     /// The only target to report, or empty for all.
-    pub(crate) arn: String,
+    pub arn: String,
     /// Whether completed versions are listed too.
-    pub(crate) is_verbose: bool,
+    pub with_completed: bool,
+    /// Whether skipped versions are listed too.
+    pub with_skipped: bool,
 }
 
 impl Backlog {
@@ -44,7 +53,7 @@ impl Backlog {
     }
 
     async fn list(&self, lines: &mpsc::Sender<Bytes>) -> Result<(), Error> {
-        let mut pages = VersionPages::new(&self.store, self.bucket.id(), &self.prefix);
+        let mut pages = VersionPages::new(&self.store, self.bucket.id(), &self.filter.prefix);
         while let Some(page) = pages.next_page().await? {
             let entries: Vec<_> = page.into_iter().map(|it| self.describe(it)).collect();
             let mut entries = stream::iter(entries).buffered(CONCURRENCY);
@@ -69,25 +78,35 @@ impl Backlog {
             return Ok(None);
         };
         let version = Version::new(&self.bucket, &key, &found.header, &found.metadata);
-        let statuses = || {
-            let statuses = version.statuses();
-            statuses.filter(|(target, _)| self.arn.is_empty() || target.arn == self.arn)
-        };
-        let worst = statuses().map(|(_, status)| status).max();
-        let worst = worst.filter(|status| self.is_verbose || *status != Status::Completed);
-        let targets = statuses().map(|(target, status)| {
-            let r_status = status.as_str().to_owned();
-            (target.arn.clone(), TargetStatus { r_status })
+        let filter = &self.filter;
+        let targets =
+            targets_of(&self.bucket).filter(|it| filter.arn.is_empty() || it.arn == filter.arn);
+        let statuses = targets.map(|target| (target, version.assess(target)));
+        let statuses = Vec::from_iter(statuses.filter(|(_, it)| it.is_ok() || filter.with_skipped));
+        let name = |status: Result<Status, _>| status.map_or("SKIPPED", Status::as_str).to_owned();
+        let listed = statuses.iter().map(|(_, status)| *status);
+        let listed = listed.filter(|it| filter.with_completed || *it != Ok(Status::Completed));
+        let targets = statuses.iter().map(|(target, status)| {
+            let reason = status.err().map_or("", |skip| skip.as_str()).to_owned();
+            (
+                target.arn.clone(),
+                TargetStatus {
+                    r_status: name(*status),
+                    reason,
+                },
+            )
         });
-        Ok(worst.map(|status| DiffEntry {
-            object: key.to_string(),
-            version_id: header.version.to_string(),
-            targets: targets.collect(),
-            r_status: status.as_str().to_owned(),
-            last_modified: s3_types::iso8601(header.modified),
-            is_delete_marker: version.is_marker(),
-            error: String::new(),
-        }))
+        Ok(listed
+            .max_by_key(|status| status.ok())
+            .map(|status| DiffEntry {
+                object: key.to_string(),
+                version_id: header.version.to_string(),
+                targets: targets.collect(),
+                r_status: name(status),
+                last_modified: s3_types::iso8601(header.modified),
+                is_delete_marker: version.is_marker(),
+                error: String::new(),
+            }))
     }
 }
 

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use admin_types::replication::RecentFailure;
 use cluster_state::{RemoteTarget, ReplicationChange};
 use futures_util::future::{BoxFuture, join_all};
-use http::{HeaderMap, HeaderValue};
-use s3_client::{ForeignVersion, NULL_VERSION, VersionEncryption};
+use s3_client::{ForeignVersion, NULL_VERSION, VersionEncryption, Written, is_loopback};
 use store::{
     DeliveryLimits, DeliveryOutcome, QueueConsumer, QueuedEntry, Receipt, ReceiptState,
     StoredVersion,
 };
 use types::{ObjectKey, Timestamp, VersionId};
 
+use crate::decide::{Step, may_replace_later, next_step};
 use crate::export::{Plaintext, describe, identify};
 use crate::failure::Failure;
 use crate::link::Link;
@@ -49,7 +49,10 @@ impl QueueConsumer for Link {
                 target: self.target,
                 now_ms: self.services.cluster_state.now().as_millis(),
             };
-            self.propose(request).await.is_ok()
+            // The queue does not record which kinds of changes it has dropped.
+            let is_recorded =
+                !self.replicates_deletes(None) || self.record_missed(true).await.is_ok();
+            is_recorded && self.propose(request).await.is_ok()
         })
     }
 }
@@ -99,7 +102,16 @@ impl Link {
         let Err(failure) = result else {
             return DeliveryOutcome::Delivered;
         };
-        let failure = self.escalate(failure, entry.attempts);
+        let mut failure = self.escalate(failure, entry.attempts).await;
+        if let Failure::Rejected(reason) = &failure
+            && task.cause != Cause::Scanned
+            && self
+                .record_missed(matches!(task.cause, Cause::Deleted(_)))
+                .await
+                .is_err()
+        {
+            failure = Failure::Denied(reason.clone());
+        }
         let recent = RecentFailure {
             node_name: self.services.node.clone(),
             bucket: self.bucket_name.clone(),
@@ -114,54 +126,90 @@ impl Link {
 
     async fn execute(
         &self,
-        QueuedEntry { key, attempts, .. }: &QueuedEntry,
+        entry: &QueuedEntry,
         task: &Task,
         found: Option<Arc<StoredVersion>>,
     ) -> Result<(), Failure> {
-        let state = self.services.cluster_state.view();
+        let (state, key) = (self.services.cluster_state.view(), &entry.key);
         let Some((bucket, target)) = self.resolve(&state) else {
             return Ok(());
         };
-        let (found, cause) = match (&found, task.cause) {
-            (None, Cause::Deleted(deletion)) if self.replicates_deletes(key.as_str()) => {
-                self.delete_replica(key.as_str(), &task.version, deletion)
-                    .await?;
-                self.count_success(key, &task.version, 0);
-                return Ok(());
-            }
-            // A version can exist despite its entry if the deletion failed, or a resync restored it.
-            (None, _) | (Some(_), Cause::Deleted(_)) => {
-                self.meter
-                    .counters
-                    .lock()
-                    .remove_failure(key.as_str(), &task.version);
-                return Ok(());
-            }
-            (Some(found), cause) => (found, cause),
-        };
-        let source = Source {
+        // The receipt would count for the new server, but this link sends to the old one.
+        if (&target.config, &target.identity) != (&self.config, &self.identity) {
+            return Err(Failure::Unavailable(
+                "the target's settings are changing".to_owned(),
+            ));
+        }
+        let attempts = entry.attempts;
+        let source = found.as_ref().map(|found| Source {
             key,
             found,
             bucket,
             target,
-            attempts: *attempts,
-        };
-        let version = source.version();
-        match (version.status_at(target), cause) {
-            _ if version.rule(target).is_none() => Ok(()),
-            (None | Some(Status::Completed), Cause::Changed) if found.header.is_replica() => {
-                self.update_original(source).await
+            attempts,
+        });
+        let replicates_deletes = self.replicates_deletes(Some(key.as_str()));
+        match (
+            next_step(
+                source.map(Source::version),
+                target,
+                task.cause,
+                replicates_deletes,
+            ),
+            source,
+        ) {
+            (Step::Delete(deletion), _) => {
+                self.replicate_deletion(entry, &task.version, deletion)
+                    .await
             }
-            // A new version has no status if its clock, or its import, dates it before the rule.
-            (Some(Status::Completed), _) | (None, Cause::Changed | Cause::Scanned) => Ok(()),
-            _ if self.config.is_plain_s3 => self.send_in_order(source).await,
-            _ => self.settle(source, self.send(source, cause).await).await,
+            (Step::UpdateOriginal, Some(source)) => self.update_original(source).await,
+            (Step::Send, Some(source)) if self.config.is_plain_s3 => {
+                self.send_in_order(source).await
+            }
+            (Step::Send, Some(source)) => {
+                self.settle(source, self.send(source, task.cause).await)
+                    .await
+            }
+            _ => {
+                self.meter
+                    .counters
+                    .lock()
+                    .remove_failure(key.as_str(), &task.version);
+                Ok(())
+            }
         }
     }
 
     /// Limits the retries of a change, unless the target as a whole is at fault.
-    fn escalate(&self, failure: Failure, attempts: u32) -> Failure {
-        failure.escalate(attempts, self.meter.counters.lock().is_online())
+    async fn escalate(&self, failure: Failure, attempts: u32) -> Failure {
+        if !matches!(failure, Failure::Unavailable(_)) && self.check_health().await {
+            return failure.escalate(attempts, true);
+        }
+        self.check_requested.notify_one();
+        failure.escalate(attempts, false)
+    }
+
+    /// Records in the cluster state that a deletion or a version is given up, unless it shows that.
+    async fn record_missed(&self, is_deletion: bool) -> Result<(), Failure> {
+        let unrecorded = |error: &dyn std::fmt::Display| Failure::Transient(error.to_string());
+        self.services
+            .cluster_state
+            .barrier()
+            .await
+            .map_err(|it| unrecorded(&it))?;
+        let state = self.services.cluster_state.view();
+        let change = match self.resolve(&state) {
+            Some((_, target)) if is_deletion && !target.missed.deletions => {
+                ReplicationChange::RecordMissedDeletion(self.target)
+            }
+            Some((_, target))
+                if !is_deletion && target.missed.after_scan != target.scan_number() =>
+            {
+                ReplicationChange::RecordMissedVersion(self.target)
+            }
+            _ => return Ok(()),
+        };
+        self.propose(change).await.map_err(|it| unrecorded(&it))
     }
 
     pub(crate) fn count_success(&self, key: &ObjectKey, version: &str, bytes: u64) {
@@ -178,24 +226,29 @@ impl Link {
         let (version, id) = (source.version(), source.found.header.version);
         let (status, key) = (version.status_at(source.target), source.key.as_str());
         let is_marked = status == Some(Status::Failed);
-        match result.map_err(|failure| self.escalate(failure, source.attempts)) {
+        match result {
             Ok(remote_version) => {
                 let receipt = version.completed(source.target, remote_version);
                 let exists = self.record(source.key, id, receipt).await?;
                 // A deletion that arrived from another site during the upload has queued nothing.
                 // Lifecycle rules cannot have removed a version that had a status.
-                if !exists && status.is_some() && self.replicates_deletes(key) {
+                if !exists && status.is_some() && self.replicates_deletes(Some(key)) {
                     let deletion = Deletion::of(&source.found.header, &source.found.metadata);
                     self.delete_replica(key, &id.to_string(), deletion).await?;
                 }
                 Ok(())
             }
-            Err(failure @ (Failure::Denied(_) | Failure::Rejected(_))) if !is_marked => {
-                let receipt = Receipt::new(self.target, ReceiptState::Failed);
-                self.record(source.key, id, receipt).await?;
+            Err(failure) => {
+                let is_refused = |it| matches!(it, Failure::Denied(_) | Failure::Rejected(_));
+                if !is_marked
+                    && is_refused(failure.clone().escalate(source.attempts, true))
+                    && self.check_health().await
+                {
+                    let receipt = Receipt::new(self.target, ReceiptState::Failed);
+                    self.record(source.key, id, receipt).await?;
+                }
                 Err(failure)
             }
-            Err(failure) => Err(failure),
         }
     }
 
@@ -207,17 +260,31 @@ impl Link {
         let plaintext = decryptor
             .open(self.bucket, source.key, source.found)
             .await?;
-        let rule = source.version().rule(source.target);
+        let rule = source.version().rule(source.target).ok();
         let class = rule.and_then(|active| active.rule.storage_class.as_deref());
         let mut version = describe(source.found, &plaintext, class)?;
+        // On a standby, a version must neither get the default retention nor cause events.
+        version.is_replica = !self.is_standby;
+        let defaults = self.remote.upload_defaults().await?;
+        let retention = &mut version.attributes.lock.retention;
+        if retention.is_none() && version.changed.retention.is_none() {
+            let default = defaults
+                .retention
+                .map(|it| it.starting_at(source.found.header.modified));
+            *retention = default.filter(|it| it.until > self.services.cluster_state.now());
+        }
+        // `standby add` needs a flag for plain HTTP.
+        let is_private =
+            self.config.secure || self.is_standby || is_loopback(&self.config.endpoint);
         match &version.attributes.encryption {
             // The server encrypts every object by default, which many targets cannot. Only the
             // bucket's own setting makes SSE-S3 a requirement.
             Some(VersionEncryption::S3) if source.bucket.encryption.is_none() => {
-                let is_supported = self.remote.supports_encryption().await?;
-                version.attributes.encryption = is_supported.then_some(VersionEncryption::S3);
+                version.attributes.encryption = defaults
+                    .supports_encryption
+                    .then_some(VersionEncryption::S3);
             }
-            Some(_) if !self.remote.is_private => {
+            Some(_) if !is_private => {
                 let reason = "the version requires encryption, but the target does not use HTTPS";
                 return Err(Failure::Rejected(reason.to_owned()));
             }
@@ -229,75 +296,91 @@ impl Link {
     /// Sends a version with MinIO's protocol.
     async fn send(&self, source: Source<'_>, cause: Cause) -> Result<String, Failure> {
         let (header, key) = (&source.found.header, source.key.as_str());
-        if self.remote.alters_key(key).await? {
-            let reason = "MinIO cannot store a key that starts with a slash";
-            return Err(Failure::Rejected(reason.to_owned()));
+        let kind = self.remote.kind().await?;
+        if let Some(obstacle) = kind.key_obstacle(key) {
+            return Err(Failure::Rejected(obstacle.to_owned()));
         }
-        let (remote, id, mut sent) = (self.remote_key(key), header.version.to_string(), 0);
-        if id == NULL_VERSION {
+        let (id, mut sent) = (header.version.to_string(), 0);
+        let replaces_later = may_replace_later(source.version(), source.target);
+        if id == NULL_VERSION && !replaces_later {
             self.check_null_replaceable(key, header.modified).await?;
         }
         if source.version().is_marker() {
-            let marker = identify(id.clone(), header.precise_modified().as_nanos());
-            self.send_marker(key, &marker).await?;
-        } else {
-            let (version, plaintext) = self.export(source).await?;
-            // The target may have another null version.
-            let is_stored = async || {
-                let stored = self.remote.head(key, Some(&id)).await?;
-                let etag = stored
-                    .as_ref()
-                    .map(|it| it.header("etag").trim_matches('"'));
-                Ok::<_, Failure>(etag == Some(&version.etag))
+            let marker = ForeignVersion {
+                replaces_later,
+                is_replica: !self.is_standby,
+                ..identify(id.clone(), header.precise_modified().as_nanos())
             };
-            let is_likely_new = cause == Cause::Created && header.size < LOOKUP_SIZE_MIN;
-            if is_likely_new || !is_stored().await? {
-                // Its deletion at the other site of a pair may be on its way here.
-                if cause == Cause::Changed && source.was_delivered() {
-                    let reason = "the replica was deleted at the target";
-                    return Err(Failure::Rejected(reason.to_owned()));
-                }
-                let read = |range| self.read(&plaintext, range);
-                remote.put_version(&version, &read).await?;
-                sent = header.size;
-                if id == NULL_VERSION && !is_stored().await? {
-                    return Err(Failure::Rejected(LATER_NULL_VERSION.to_owned()));
-                }
-            }
-            // A target that had the version already has ignored the metadata of the upload.
-            if !source.found.metadata.changed.is_empty() {
-                self.update_metadata(key, &version).await?;
-            }
+            self.remote_key(key)
+                .put_delete_marker(&marker, kind)
+                .await?;
+        } else {
+            sent = self.send_object(source, cause, replaces_later).await?;
         }
         self.count_success(source.key, &id, sent);
         Ok(String::new())
     }
 
-    /// Fails if the target has a later null version, which MinIO would overwrite.
-    async fn check_null_replaceable(&self, key: &str, modified: Timestamp) -> Result<(), Failure> {
-        let stored = self.remote.head(key, Some(NULL_VERSION)).await?;
-        let time = stored.and_then(|it| s3_types::parse_http_date(it.header("last-modified")));
-        match time > Some(modified) {
-            true => Err(Failure::Rejected(LATER_NULL_VERSION.to_owned())),
-            false => Ok(()),
+    /// Sends a version that is no delete marker. Returns the number of bytes that were uploaded.
+    async fn send_object(
+        &self,
+        source: Source<'_>,
+        cause: Cause,
+        replaces_later: bool,
+    ) -> Result<u64, Failure> {
+        let (header, remote) = (&source.found.header, self.remote_key(source.key.as_str()));
+        let (version, plaintext) = self.export(source).await?;
+        let is_null = version.id == NULL_VERSION;
+        let is_stored = async || {
+            let stored = remote.head(Some(&version.id)).await?;
+            Ok::<_, Failure>(stored.is_some_and(|it| {
+                // An earlier null version may have the same data, but other metadata.
+                let is_older =
+                    it.last_modified().map(Timestamp::as_secs) < Some(header.modified.as_secs());
+                it.header("etag").trim_matches('"') == version.etag
+                    && !(self.is_standby && is_older)
+            }))
+        };
+        let is_likely_new = cause == Cause::Created
+            && (header.size < LOOKUP_SIZE_MIN || is_null && source.attempts == 0);
+        let needs_upload = is_likely_new || !is_stored().await?;
+        if needs_upload {
+            // Its deletion at the other site of a pair may be on its way here.
+            if cause == Cause::Changed && source.was_delivered() && !self.is_standby {
+                return Err(Failure::Rejected(
+                    "the replica was deleted at the target".to_owned(),
+                ));
+            }
+            let read = |range| self.read(&plaintext, range);
+            // The first attempt compares the times, so that a delayed request does no harm.
+            match remote.put_version(&version, &read).await? {
+                Written::NullVersionKept if replaces_later => {
+                    let forced = ForeignVersion {
+                        replaces_later,
+                        ..version.clone()
+                    };
+                    remote.put_version(&forced, &read).await?;
+                }
+                Written::NullVersionKept if !is_stored().await? => {
+                    return Err(Failure::Rejected(LATER_NULL_VERSION.to_owned()));
+                }
+                _ => {}
+            }
         }
+        // A target that had the version already has ignored the metadata of the upload.
+        if !source.found.metadata.changed.is_empty() {
+            self.update_metadata(remote.key, &version).await?;
+        }
+        Ok(if needs_upload { header.size } else { 0 })
     }
 
-    /// Sends a delete marker unless the target has it.
-    ///
-    /// MinIO removes a marker that it receives a second time. The request may have been repeated
-    /// after a lost response, so its effect is checked too.
-    async fn send_marker(&self, key: &str, marker: &ForeignVersion) -> Result<(), Failure> {
-        if self.remote.has_marker(key, &marker.id).await? {
-            return Ok(());
+    /// Fails if the target has a later null version, which MinIO would overwrite.
+    async fn check_null_replaceable(&self, key: &str, modified: Timestamp) -> Result<(), Failure> {
+        let stored = self.remote_key(key).head(Some(NULL_VERSION)).await?;
+        if stored.and_then(|it| it.last_modified()) > Some(modified) {
+            return Err(Failure::Rejected(LATER_NULL_VERSION.to_owned()));
         }
-        self.remote_key(key).put_delete_marker(marker).await?;
-        // A later null version takes the place of a null marker.
-        if marker.id == NULL_VERSION || self.remote.has_marker(key, &marker.id).await? {
-            return Ok(());
-        }
-        let reason = "the target did not keep the delete marker";
-        Err(Failure::Transient(reason.to_owned()))
+        Ok(())
     }
 
     /// Sends the tags and lock. The source has authorized any weakening of the retention already.
@@ -306,26 +389,10 @@ impl Link {
         key: &str,
         version: &ForeignVersion,
     ) -> Result<(), s3_client::Error> {
-        let remote = self.remote_key(key);
-        // MinIO's protocol would rewrite an encrypted version, without its encryption or its ETag.
-        // MinIO sends ordinary updates back in a two-way pair, so equal values are left out.
-        if !self.remote.is_sarsen().await? {
-            let stored = remote.describe(Some(&version.id)).await?.attributes;
-            if stored.encryption.is_some() {
-                return self
-                    .remote
-                    .put_attributes(
-                        key,
-                        &version.id,
-                        version,
-                        Some(&stored),
-                        self.services.cluster_state.now(),
-                    )
-                    .await;
-            }
-        }
-        let headers = bypass_headers(version.changed.retention.is_some());
-        remote.update_metadata(version, &headers).await
+        let (kind, now) = (self.remote.kind().await?, self.services.cluster_state.now());
+        self.remote_key(key)
+            .update_attributes(version, kind, now)
+            .await
     }
 
     /// Sends the tags and lock of a replica back. Its source is not restored if it was deleted.
@@ -341,13 +408,4 @@ impl Link {
         self.count_success(source.key, &version.id, 0);
         Ok(())
     }
-}
-
-pub(crate) fn bypass_headers(bypass_governance: bool) -> HeaderMap {
-    let mut headers = HeaderMap::new();
-    if bypass_governance {
-        let name = "x-amz-bypass-governance-retention";
-        headers.insert(name, HeaderValue::from_static("true"));
-    }
-    headers
 }

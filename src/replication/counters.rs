@@ -4,8 +4,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use admin_types::replication::{Amount, Failures, Latency, RecentFailure, TargetStats};
+use admin_types::standby::SiteProgress;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+
+use crate::standby::progress::StandbyQueue;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -23,6 +26,10 @@ pub struct NodeReport {
     pub uptime: u64,
     /// One entry per remote target.
     pub targets: Vec<TargetReport>,
+    /// In a report on the standby, what the node has yet to send.
+    pub(crate) standby_queue: Option<StandbyQueue>,
+    /// In the Raft leader's report on the standby, the result of its latest round.
+    pub(crate) standby_progress: Option<SiteProgress>,
 }
 
 /// The counters of one node for one target.
@@ -39,6 +46,10 @@ pub struct TargetReport {
     pub is_online: bool,
     /// Whether a scan is running.
     pub is_scanning: bool,
+    /// The changes that the target has missed.
+    pub missed: cluster_state::MissedChanges,
+    /// The number of versions that the latest scan has skipped.
+    pub skipped: u64,
     /// The response time of the health checks.
     pub latency: Latency,
     /// For how long health checks have failed in total, in nanoseconds.

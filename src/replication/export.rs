@@ -87,8 +87,6 @@ pub(crate) fn describe(
     let own_class = Some(header.class).filter(|class| *class != StorageClass::Standard);
     let class = class.or(own_class.map(s3_types::storage_class_name));
     Ok(ForeignVersion {
-        id: header.version.to_string(),
-        modified_nanos: header.precise_modified().as_nanos(),
         etag: plaintext.etag.to_string(),
         size: header.size,
         parts: parts.filter(|_| is_multipart).collect(),
@@ -106,7 +104,10 @@ pub(crate) fn describe(
             retention: metadata.changed.retention.map(NanoTimestamp::as_nanos),
             legal_hold: metadata.changed.legal_hold.map(NanoTimestamp::as_nanos),
         },
-        is_replica: true,
+        ..identify(
+            header.version.to_string(),
+            header.precise_modified().as_nanos(),
+        )
     })
 }
 

@@ -1,5 +1,6 @@
 //! Why an attempt to replicate failed, which determines how it is retried.
 
+use s3_client::Error;
 use store::DeliveryOutcome;
 
 /// Maximum length of a message, in bytes. The target chooses its text.
@@ -17,6 +18,9 @@ pub enum Failure {
     /// The target is unreachable or overloaded. All its changes wait.
     #[error("{0}")]
     Unavailable(String),
+    /// The response proves nothing about the target. The change is never given up.
+    #[error("{0}")]
+    Unconfirmed(String),
     /// A fault that usually passes. The change is retried, and the version stays `PENDING`.
     #[error("{0}")]
     Transient(String),
@@ -34,22 +38,29 @@ impl Failure {
     /// is at fault, and all wait.
     pub(crate) fn escalate(self, attempts: u32, is_online: bool) -> Self {
         match self {
-            Self::Transient(reason) | Self::Denied(reason) if !is_online => {
-                Self::Unavailable(reason)
-            }
+            failure if !is_online => Self::Unavailable(failure.to_string()),
             Self::Transient(reason) | Self::Denied(reason) if attempts >= ATTEMPTS_MAX => {
                 Self::Rejected(reason)
             }
-            Self::Transient(reason) if attempts >= TRANSIENT_ATTEMPTS_MAX => Self::Denied(reason),
+            Self::Transient(reason) | Self::Unconfirmed(reason)
+                if attempts >= TRANSIENT_ATTEMPTS_MAX =>
+            {
+                Self::Denied(reason)
+            }
             failure => failure,
         }
     }
 }
 
-impl From<s3_client::Error> for Failure {
-    fn from(error: s3_client::Error) -> Self {
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
         let kind = match (error.status(), error.code()) {
-            (None, _) if matches!(error, s3_client::Error::Unreachable { .. }) => Self::Unavailable,
+            (None, _) if matches!(error, Error::Unreachable { .. }) => Self::Unavailable,
+            (None, _) if matches!(error, Error::OtherServer { .. } | Error::InvalidResponse(_)) => {
+                Self::Unconfirmed
+            }
+            // The target's versioning or object lock may be about to be enabled.
+            (_, "InvalidRequest") => Self::Transient,
             (Some(429 | 502..=504), _)
             | (_, "InvalidAccessKeyId" | "SignatureDoesNotMatch" | "NoSuchBucket") => {
                 Self::Unavailable
@@ -82,7 +93,9 @@ impl From<Failure> for DeliveryOutcome {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Unavailable(reason) => Self::Unavailable(reason),
-            Failure::Transient(reason) | Failure::Denied(reason) => Self::Retry(reason),
+            Failure::Unconfirmed(reason) | Failure::Transient(reason) | Failure::Denied(reason) => {
+                Self::Retry(reason)
+            }
             Failure::Rejected(reason) => Self::Rejected(reason),
         }
     }
@@ -91,6 +104,23 @@ impl From<Failure> for DeliveryOutcome {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_response_of_the_healthy_target_ends_the_retries() {
+        let page = Error::OtherServer {
+            url: String::new(),
+            status: 400,
+        };
+        for error in [page, Error::InvalidResponse(String::new())] {
+            let outcome = Failure::from(error).escalate(u32::MAX, true).into();
+            assert!(matches!(outcome, DeliveryOutcome::Retry(_)));
+        }
+        let rejected = Failure::Rejected(String::new());
+        assert!(matches!(
+            rejected.escalate(0, false),
+            Failure::Unavailable(_)
+        ));
+    }
 
     #[test]
     fn repeated_failure_is_given_up_only_while_the_target_is_online() {

@@ -8,7 +8,9 @@
 //!
 //! - A version is reported as `COMPLETED` only if its receipt shows that the target has
 //!   acknowledged its present state.
-//! - A replica is deleted only after a client has deleted its source version.
+//! - A replica is deleted only after a client has deleted its source version or, for a standby
+//!   site, a lifecycle rule has.
+//! - Only a response of the known target settles a queue entry. One that is given up is recorded.
 //! - No write waits for a target, or fails because of one.
 //!
 //! # Examples
@@ -26,21 +28,28 @@
 mod backlog;
 mod consumer;
 mod counters;
+mod decide;
 mod delete;
 mod export;
 mod failure;
+mod health;
 mod link;
 mod plain;
 mod remote;
 mod replicator;
 mod scan;
+mod standby;
 mod status;
 mod task;
+#[cfg(test)]
+mod tests;
 mod throttle;
 
+pub use backlog::BacklogFilter;
 pub use counters::{NodeReport, TargetReport};
 pub use export::{Plaintext, ReadPlaintext, VersionDecryptor};
 pub use failure::Failure;
+pub use remote::CheckedTarget;
 pub use replicator::{FetchPeerReports, Replicator, ReplicatorConfig};
 pub use status::{Status, Version, is_selected};
 pub use task::ReplicationRules;

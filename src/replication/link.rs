@@ -2,7 +2,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster_state::{Bucket, ClusterState, Command, RemoteTarget, ReplicationChange, State};
 use cluster_state::{BucketSetting, ProposeError, TargetConfig};
@@ -11,17 +10,14 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use s3_client::{ByteStream, RemoteKey};
 use store::{Receipt, Store, StoredVersion};
-use tokio::time::{Instant, sleep};
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::Instant;
 use types::{BucketId, ByteRange, ObjectKey, VersionId};
 
 use crate::counters::Counters;
 use crate::export::{Plaintext, VersionDecryptor};
-use crate::failure::Failure;
 use crate::remote::Remote;
 use crate::throttle::Throttle;
-
-/// The time between the health checks of a target that is offline.
-const OFFLINE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The services of the node that replication uses.
 pub(crate) struct Services {
@@ -30,16 +26,20 @@ pub(crate) struct Services {
     pub(crate) decryptor: Box<dyn VersionDecryptor>,
     /// The node's address.
     pub(crate) node: String,
+    /// The bandwidth limit that all buckets share on their way to the standby.
+    pub(crate) standby_throttle: Arc<Throttle>,
+    /// One permit per bucket that may be scanned for the standby at a time.
+    pub(crate) standby_scans: Semaphore,
 }
 
 /// The state of a link that survives changes of the target's settings.
 #[derive(Default)]
 pub(crate) struct Meter {
-    pub(crate) throttle: Throttle,
+    pub(crate) throttle: Arc<Throttle>,
     pub(crate) counters: Mutex<Counters>,
 }
 
-/// The connection to a remote target. It is replaced when the target's settings change.
+/// The connection to a remote target. It is replaced when the target's settings or identity change.
 pub(crate) struct Link {
     pub(crate) services: Arc<Services>,
     pub(crate) bucket: BucketId,
@@ -48,6 +48,11 @@ pub(crate) struct Link {
     pub(crate) config: TargetConfig,
     pub(crate) remote: Remote,
     pub(crate) meter: Arc<Meter>,
+    pub(crate) identity: String,
+    pub(crate) is_standby: bool,
+    /// When the latest health check started. It is locked while one runs.
+    pub(crate) last_check: tokio::sync::Mutex<Option<Instant>>,
+    pub(crate) check_requested: Notify,
 }
 
 impl Link {
@@ -58,11 +63,7 @@ impl Link {
     }
 
     pub(crate) fn remote_key<'a>(&'a self, key: &'a str) -> RemoteKey<'a> {
-        RemoteKey {
-            client: &self.remote.client,
-            bucket: &self.remote.bucket,
-            key,
-        }
+        self.remote.client.key(&self.remote.bucket, key)
     }
 
     /// Reads a source version or delete marker. Returns `None` if it no longer exists.
@@ -92,7 +93,15 @@ impl Link {
         Ok(if_present(stored.await)?.is_some())
     }
 
+    pub(crate) fn can_propose(&self, change: &ReplicationChange) -> bool {
+        change.required_level() <= self.services.cluster_state.view().format_level
+    }
+
+    /// Commits a change. One that the format level does not allow yet is left out.
     pub(crate) async fn propose(&self, change: ReplicationChange) -> Result<(), ProposeError> {
+        if !self.can_propose(&change) {
+            return Ok(());
+        }
         let command = Command::SetBucketSetting {
             name: self.bucket_name.clone(),
             setting: BucketSetting::Replication(change),
@@ -124,25 +133,6 @@ impl Link {
         let data = (plaintext.read)(ByteRange { start, end }).map_err(std::io::Error::other);
         let chunks = data.map_ok(split).try_flatten().and_then(admit);
         Box::pin(ready(Ok(chunks.boxed())))
-    }
-
-    /// Measures the target's availability and response time. Never returns.
-    pub(crate) async fn run_health_checks(self: Arc<Self>) {
-        let interval = Duration::from_secs(self.config.health_check_secs);
-        loop {
-            let started = Instant::now();
-            let result = match self.remote.fetch_versioning().await {
-                Ok((true, _)) => Ok(started.elapsed()),
-                Ok(_) => Err("the versioning of the target bucket is not enabled".to_owned()),
-                Err(error) => Err(Failure::from(error).to_string()),
-            };
-            let pause = match result {
-                Ok(_) => interval,
-                Err(_) => interval.min(OFFLINE_CHECK_INTERVAL),
-            };
-            self.meter.counters.lock().record_health(result);
-            sleep(pause).await;
-        }
     }
 }
 

@@ -3,7 +3,7 @@
 //! The versions of a key are therefore sent one at a time, oldest first. Each carries its source ID
 //! and time as user metadata, by which a retry recognises it.
 
-use http::{HeaderValue, Method};
+use http::{HeaderMap, HeaderValue};
 use maintenance::VersionPages;
 use s3_client::ApiResponse;
 use store::ListedVersion;
@@ -95,12 +95,17 @@ impl Link {
             header.precise_modified().as_nanos(),
         );
         let source_mtime = |it: &ApiResponse| it.header(SOURCE_MTIME).parse::<u64>().ok();
-        let current = self.remote.head(key, None).await?;
+        let remote = self.remote_key(key);
+        let mut current = remote.head(None).await?;
+        // A response to HEAD has no body that would tell the server's 404 from that of a proxy.
+        if current.is_none() && source.version().is_marker() {
+            self.remote.fetch_bucket().await?;
+            current = remote.head(None).await?;
+        }
         let is_overtaken = is_overtaken || current.as_ref().and_then(source_mtime) > Some(mtime);
         if source.version().is_marker() {
             if current.is_some() && !is_overtaken {
-                let delete = self.remote.request(Method::DELETE, key);
-                self.remote.client.send(&delete).await?;
+                remote.delete_object(None, &HeaderMap::new()).await?;
             }
             self.count_success(source.key, &id, 0);
             return Ok("marker".to_owned());
@@ -109,18 +114,13 @@ impl Link {
             |it: &ApiResponse| it.header(SOURCE_VERSION) == id && source_mtime(it) == Some(mtime);
         let mut replica = current.filter(is_replica);
         if let (None, Some(remote_version)) = (&replica, source.remote_version()) {
-            replica = self
-                .remote
-                .head(key, Some(remote_version))
-                .await?
-                .filter(is_replica);
+            replica = remote.head(Some(remote_version)).await?.filter(is_replica);
         }
         if let Some(replica) = replica {
-            let remote_version = version_of(&replica)?;
+            let remote_version = check_version_id(replica.header("x-amz-version-id"))?;
             let (version, _) = self.export(source).await?;
-            self.remote
+            remote
                 .put_attributes(
-                    key,
                     &remote_version,
                     &version,
                     None,
@@ -145,18 +145,15 @@ impl Link {
             .retention
             .filter(|it| it.until > self.services.cluster_state.now());
         let read = |range| self.read(&plaintext, range);
-        self.remote_key(key).put_plain(&version, &read).await?;
+        let stored = remote.put_plain(&version, &read).await?;
+        let remote_version = check_version_id(&stored.version_id.unwrap_or_default())?;
         self.count_success(source.key, &id, header.size);
-        let replica = self.remote.head(key, None).await?.filter(is_replica);
-        replica
-            .as_ref()
-            .map_or_else(|| Ok("unknown".to_owned()), version_of)
+        Ok(remote_version)
     }
 }
 
-/// Returns the ID of a replica. A null version is no replica, because the next upload replaces it.
-fn version_of(response: &ApiResponse) -> Result<String, Failure> {
-    let id = response.header("x-amz-version-id");
+/// Checks the ID of a replica. A null version is no replica, because the next upload replaces it.
+fn check_version_id(id: &str) -> Result<String, Failure> {
     if matches!(id, "" | "null") || id.len() > VERSION_ID_LEN_MAX {
         let reason = "the target did not assign a valid version ID; check its versioning";
         return Err(Failure::Denied(reason.to_owned()));

@@ -1,12 +1,14 @@
 //! [`Replicator`]: keeps one link per remote target, and reports their status.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::replication::{
     Amount, BucketStats, Gauge, NodeQueue, ReplicationMetrics, TransferRate,
 };
+use admin_types::standby::SiteProgress;
 use bytes::Bytes;
 use cluster_state::{
     Bucket, ClusterState, IndexKey, RemoteTarget, ReplicationChange, State, TargetConfig,
@@ -16,22 +18,26 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use s3_types::S3Error;
 use store::{Store, TargetId};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use types::Slot;
 
-use crate::backlog::Backlog;
+use crate::backlog::{Backlog, BacklogFilter};
 use crate::counters::{NodeReport, TargetReport};
 use crate::export::VersionDecryptor;
-use crate::link::{Link, Services};
-use crate::remote::{Remote, unusable};
+use crate::link::{Link, Meter, Services};
+use crate::remote::{CheckedTarget, Remote, unusable};
+use crate::standby::STANDBY_REPORT;
+use crate::status::targets_of;
 
 /// How often to check whether this node has become or stopped being the Raft leader.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time from the end of one scan to the start of the next, in milliseconds. It bounds the wait
 /// of a failed version for its next attempt.
 const SCAN_INTERVAL_MS: u64 = 24 * 3600 * 1000;
+/// How many buckets are scanned for the standby at a time.
+const STANDBY_SCANS_MAX: usize = 8;
 
 /// Fetches the reports of the other live nodes for the bucket with this name.
 pub type FetchPeerReports =
@@ -49,14 +55,22 @@ pub struct ReplicatorConfig {
     pub tls: ClientConfig,
     /// This node's address.
     pub node: String,
+    /// An address at which this process reaches its own S3 API.
+    pub local_address: Option<SocketAddr>,
+    /// Whether that API uses TLS.
+    pub serves_tls: bool,
     /// Reaches the other nodes.
     pub fetch_peer_reports: FetchPeerReports,
 }
 
 /// The outgoing replication of one node.
 pub struct Replicator {
-    services: Arc<Services>,
-    tls: ClientConfig,
+    pub(crate) services: Arc<Services>,
+    pub(crate) tls: ClientConfig,
+    pub(crate) local_address: Option<SocketAddr>,
+    pub(crate) serves_tls: bool,
+    /// On the Raft leader, the result of the latest round for the standby.
+    pub(crate) standby_progress: Mutex<Option<SiteProgress>>,
     fetch_peer_reports: FetchPeerReports,
     started: Instant,
     /// By target ID.
@@ -96,8 +110,13 @@ impl Replicator {
                 cluster_state: config.cluster_state,
                 decryptor: config.decryptor,
                 node: config.node,
+                standby_throttle: Arc::default(),
+                standby_scans: Semaphore::new(STANDBY_SCANS_MAX),
             }),
             tls: config.tls,
+            local_address: config.local_address,
+            serves_tls: config.serves_tls,
+            standby_progress: Mutex::default(),
             fetch_peer_reports: config.fetch_peer_reports,
             started: Instant::now(),
             links: Mutex::default(),
@@ -109,10 +128,26 @@ impl Replicator {
         Box::pin(async move {
             let mut changes = self.services.cluster_state.watch_applied();
             let _guard = StopGuard(Arc::clone(&self));
+            let (mut standby, mut _rounds) = (None, None);
             loop {
                 changes.mark_unchanged();
-                self.apply(&self.services.cluster_state.view());
-                let is_idle = self.links.lock().is_empty();
+                let state = self.services.cluster_state.view();
+                self.apply(&state);
+                let site = state
+                    .sites
+                    .standby
+                    .as_ref()
+                    .filter(|_| self.services.cluster_state.is_leader());
+                let site = site.map(|it| (it.id, it.config.clone()));
+                if site != standby {
+                    *self.standby_progress.lock() = site.as_ref().map(|_| SiteProgress::default());
+                    _rounds = site
+                        .clone()
+                        .map(|(_, config)| spawn(Arc::clone(&self).run_standby(config)));
+                    standby = site;
+                }
+                let is_idle = self.links.lock().is_empty() && state.sites.standby.is_none();
+                drop(state);
                 let pause = if is_idle {
                     Duration::MAX
                 } else {
@@ -137,9 +172,14 @@ impl Replicator {
         let mut links = self.links.lock();
         let mut unused = std::mem::take(&mut *links);
         for (name, bucket) in state.buckets.find(IndexKey::HasReplication) {
-            for target in bucket.replication.iter().flat_map(|it| &it.targets) {
+            for target in targets_of(bucket) {
                 let running = match unused.remove(&target.id) {
-                    Some(running) if running.link.config == target.config => Some(running),
+                    Some(running)
+                        if running.link.config == target.config
+                            && running.link.identity == target.identity =>
+                    {
+                        Some(running)
+                    }
                     previous => self.start_link((name, bucket), target, previous),
                 };
                 let Some(mut running) = running else { continue };
@@ -170,12 +210,21 @@ impl Replicator {
             bucket_name: name.to_owned(),
             target: target.id,
             config: target.config.clone(),
-            remote: Remote::new(&target.config, &self.tls)
+            remote: Remote::new(&target.config, &target.identity, &self.tls)
                 .inspect_err(log)
                 .ok()?,
-            meter: previous
-                .map(|it| Arc::clone(&it.link.meter))
-                .unwrap_or_default(),
+            meter: match previous {
+                Some(previous) => Arc::clone(&previous.link.meter),
+                None if target.is_standby() => Arc::new(Meter {
+                    throttle: Arc::clone(&self.services.standby_throttle),
+                    ..Meter::default()
+                }),
+                None => Arc::default(),
+            },
+            identity: target.identity.clone(),
+            is_standby: target.is_standby(),
+            last_check: Default::default(),
+            check_requested: Notify::new(),
         });
         link.meter.throttle.set_limit(target.config.bandwidth);
         let queue = self.services.store.queue();
@@ -187,8 +236,7 @@ impl Replicator {
         })
     }
 
-    /// Checks that a target can receive the versions of a bucket, and returns whether it is plain
-    /// S3.
+    /// Checks that a target can receive the versions of a bucket.
     ///
     /// # Errors
     ///
@@ -198,9 +246,9 @@ impl Replicator {
         &'a self,
         source: &'a Bucket,
         config: &'a TargetConfig,
-    ) -> BoxFuture<'a, Result<bool, S3Error>> {
+    ) -> BoxFuture<'a, Result<CheckedTarget, S3Error>> {
         Box::pin(async move {
-            let remote = Remote::new(config, &self.tls).map_err(unusable)?;
+            let remote = Remote::new(config, "", &self.tls).map_err(unusable)?;
             let deployment = self.services.store.deployment().to_string();
             remote.check(source, &deployment).await
         })
@@ -208,6 +256,9 @@ impl Replicator {
 
     /// Returns this node's counters for the targets of one bucket, or of all.
     pub fn report(&self, bucket: Option<&str>) -> NodeReport {
+        if bucket == Some(STANDBY_REPORT) {
+            return self.standby_report();
+        }
         let (state, now) = (
             self.services.cluster_state.view(),
             self.services.cluster_state.now(),
@@ -221,6 +272,8 @@ impl Replicator {
                 bucket: link.bucket_name.clone(),
                 arn: target.arn.clone(),
                 is_scanning: target.running_scan().is_some(),
+                missed: target.missed,
+                skipped: target.scan.as_ref().map_or(0, |scan| scan.skipped),
                 ..link.meter.counters.lock().report()
             };
             report.stats.limit_in_bits = link.config.bandwidth.unwrap_or(0);
@@ -237,7 +290,22 @@ impl Replicator {
             node: self.services.node.clone(),
             uptime: self.started.elapsed().as_secs(),
             targets: self.links.lock().values().filter_map(describe).collect(),
+            ..NodeReport::default()
         }
+    }
+
+    /// Returns why a change to a target has failed, unless it has succeeded since.
+    pub(crate) fn current_error(&self, target: TargetId) -> Option<String> {
+        let report = self
+            .links
+            .lock()
+            .get(&target.0)?
+            .link
+            .meter
+            .counters
+            .lock()
+            .report();
+        Some(report.stats.last_error).filter(|error| !error.is_empty())
     }
 
     /// Returns the reports of all nodes that respond.
@@ -264,22 +332,13 @@ impl Replicator {
         })
     }
 
-    /// Starts listing the versions below `prefix` that are not replicated, as lines of JSON.
-    ///
-    /// An empty `arn` selects all targets. If `is_verbose`, replicated versions are listed too.
-    pub fn list_backlog(
-        &self,
-        bucket: Bucket,
-        (prefix, arn): (String, String),
-        is_verbose: bool,
-    ) -> mpsc::Receiver<Bytes> {
+    /// Starts listing the versions that are not replicated, as lines of JSON.
+    pub fn list_backlog(&self, bucket: Bucket, filter: BacklogFilter) -> mpsc::Receiver<Bytes> {
         let (sender, lines) = mpsc::channel(64);
         let backlog = Backlog {
             store: Arc::clone(&self.services.store),
             bucket,
-            prefix,
-            arn,
-            is_verbose,
+            filter,
         };
         tokio::spawn(backlog.run(sender));
         lines
@@ -309,7 +368,10 @@ impl RunningLink {
             if scan.ended_ms.is_none() {
                 return link.run_scan(scan).await;
             }
-            let request = ReplicationChange::RequestScan { target, now_ms };
+            let mut request = ReplicationChange::StartRoutineScan { target, now_ms };
+            if !link.can_propose(&request) {
+                request = ReplicationChange::RequestScan { target, now_ms };
+            }
             while link.propose(request.clone()).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -322,7 +384,11 @@ impl RunningLink {
 fn add_node(stats: &mut BucketStats, report: NodeReport) -> NodeQueue {
     let rate = |curr_rate| BTreeMap::from([("Total".to_owned(), TransferRate { curr_rate })]);
     let (mut queued, mut total_rate, mut rates) = (Amount::default(), 0.0, BTreeMap::new());
-    for target in report.targets {
+    for target in report
+        .targets
+        .into_iter()
+        .filter(|it| it.arn != cluster_state::STANDBY_ARN)
+    {
         queued.count += target.stats.pending_replication_count;
         total_rate += target.stats.current_bandwidth;
         rates.insert(target.arn.clone(), rate(target.stats.current_bandwidth));

@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{ProposeError, ReplicationChange, Scan};
+use cluster_state::{FormatLevel, ProposeError, ReplicationChange, Scan};
 use futures_util::{StreamExt, stream};
 use maintenance::{VersionPages, sync_leaseholders};
 use store::{ListedVersion, Receipt, ReceiptState};
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 use types::{ObjectKey, RecordHeader};
 
 use crate::link::Link;
-use crate::status::{Status, Version, is_due};
+use crate::status::{Status, Version};
 
 /// The number of versions that are examined or awaited concurrently.
 const CONCURRENCY: usize = 32;
@@ -59,6 +59,7 @@ impl Link {
             scanned,
             replicated,
             failed,
+            skipped = scan.skipped,
             "replication scan finished"
         );
     }
@@ -73,6 +74,11 @@ impl Link {
         }
         let (mut last_key, mut last_checkpoint) = (None::<Arc<str>>, Instant::now());
         while let Some(page) = pages.next_page().await? {
+            // A permit per page lets a small bucket finish while large ones are being copied.
+            let _permit = match self.is_standby {
+                true => self.services.standby_scans.acquire().await.ok(),
+                false => None,
+            };
             let (started, mut has_waited) = (Instant::now(), false);
             let versions = page.into_iter().filter_map(|entry| match entry {
                 ListedVersion::Version { key, header, .. } => Some((key, header)),
@@ -89,11 +95,11 @@ impl Link {
                     scan.after = Some(done.to_string());
                 }
                 let status = match status {
-                    Err(store::Error::Damaged) => Some(Status::Failed),
+                    Err(store::Error::Damaged) => Examined::Failed,
                     status => status?,
                 };
                 count(scan, status, size);
-                has_waited |= status.is_some();
+                has_waited |= matches!(status, Examined::Sent | Examined::Failed);
                 if last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL {
                     self.checkpoint(scan).await?;
                     last_checkpoint = Instant::now();
@@ -109,29 +115,28 @@ impl Link {
     }
 
     async fn checkpoint(&self, scan: &Scan) -> Result<(), ProposeError> {
-        let (target, scan) = (self.target, scan.clone());
+        let (target, mut scan) = (self.target, scan.clone());
+        if self.services.cluster_state.view().format_level < FormatLevel::STANDBY {
+            scan.skipped = 0;
+        }
         self.propose(ReplicationChange::AdvanceScan { target, scan })
             .await
     }
 
     /// Returns whether a rule may cover a version, without reading its metadata.
-    fn may_be_due(&self, key: &str, header: &RecordHeader) -> bool {
+    fn may_be_due(&self, key: &str) -> bool {
         let state = self.services.cluster_state.view();
         self.resolve(&state).is_some_and(|(bucket, target)| {
             let replication = bucket.replication.iter();
             let mut rules = replication.flat_map(|it| it.rules_of(&target.arn));
-            rules.any(|it| key.starts_with(&it.rule.prefix) && is_due(it, target, header))
+            rules.any(|it| key.starts_with(&it.rule.prefix))
         })
     }
 
-    /// Queues a version and returns its outcome, or `None` if nothing needed to be sent.
-    async fn examine(
-        &self,
-        key: &str,
-        header: &RecordHeader,
-    ) -> Result<Option<Status>, store::Error> {
-        if !self.may_be_due(key, header) {
-            return Ok(None);
+    /// Queues a version if the target may lack it, and waits for the outcome.
+    async fn examine(&self, key: &str, header: &RecordHeader) -> Result<Examined, store::Error> {
+        if !self.may_be_due(key) {
+            return Ok(Examined::Skipped);
         }
         let key = ObjectKey::parse(key).map_err(|_| store::Error::Damaged)?;
         let (mut next_request, mut interval) = (None::<Instant>, REQUEST_INTERVAL);
@@ -141,15 +146,24 @@ impl Link {
             if !self.meter.counters.lock().is_online() {
                 waiting_since = Instant::now();
             }
-            let status = self.load(&key, header.version).await?.and_then(|found| {
-                let state = self.services.cluster_state.view();
-                let (bucket, target) = self.resolve(&state)?;
-                Version::new(bucket, key.as_str(), &found.header, &found.metadata).status_at(target)
-            });
+            // The entry that is queued also sends a null version that has replaced this one.
+            let found = self.load(&key, header.version).await?;
+            let status = found
+                .filter(|it| next_request.is_none() || it.header.modified == header.modified)
+                .and_then(|found| {
+                    let state = self.services.cluster_state.view();
+                    let (bucket, target) = self.resolve(&state)?;
+                    Some(
+                        Version::new(bucket, key.as_str(), &found.header, &found.metadata)
+                            .assess(target),
+                    )
+                });
             match (status, next_request) {
-                (None, _) | (Some(Status::Completed), None) => return Ok(None),
-                (Some(Status::Completed | Status::Failed), Some(_)) => return Ok(status),
-                _ if waiting_since.elapsed() > wait_max => return Ok(Some(Status::Failed)),
+                (Some(Err(_)), _) => return Ok(Examined::Skipped),
+                (None, _) | (Some(Ok(Status::Completed)), None) => return Ok(Examined::Unchanged),
+                (Some(Ok(Status::Completed)), Some(_)) => return Ok(Examined::Sent),
+                (Some(Ok(Status::Failed)), Some(_)) => return Ok(Examined::Failed),
+                _ if waiting_since.elapsed() > wait_max => return Ok(Examined::Failed),
                 (_, Some(next)) if Instant::now() < next => {}
                 _ => {
                     let request = Receipt::new(self.target, ReceiptState::Requested);
@@ -164,12 +178,23 @@ impl Link {
     }
 }
 
-fn count(scan: &mut Scan, status: Option<Status>, size: u64) {
+/// What a scan did with a version.
+#[derive(Clone, Copy)]
+enum Examined {
+    /// The target had it already, or it was deleted.
+    Unchanged,
+    Skipped,
+    Sent,
+    Failed,
+}
+
+fn count(scan: &mut Scan, examined: Examined, size: u64) {
     scan.scanned += 1;
-    let (count, bytes) = match status {
-        None => return,
-        Some(Status::Completed) => &mut scan.replicated,
-        Some(_) => &mut scan.failed,
+    scan.skipped += u64::from(matches!(examined, Examined::Skipped));
+    let (count, bytes) = match examined {
+        Examined::Unchanged | Examined::Skipped => return,
+        Examined::Sent => &mut scan.replicated,
+        Examined::Failed => &mut scan.failed,
     };
     (*count, *bytes) = (*count + 1, *bytes + size);
 }

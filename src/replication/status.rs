@@ -1,8 +1,8 @@
 //! Which rule selects a version, and whether each target has it.
 
-use cluster_state::{ActiveRule, Bucket, RemoteTarget, Replication};
-use store::{ObjectMetadata, Receipt, ReceiptState};
-use types::{RecordHeader, RecordKind};
+use cluster_state::{ActiveRule, Bucket, RemoteTarget};
+use store::{ObjectMetadata, Receipt, ReceiptState, TargetId};
+use types::{RecordHeader, RecordKind, VersionId};
 
 /// The value of `x-amz-replication-status` on a source version, in ascending order of severity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,52 +26,97 @@ impl Status {
     }
 }
 
-/// Returns the replication of a bucket, unless the key keeps no versions and so is not replicated.
-pub(crate) fn replication_of<'a>(bucket: &'a Bucket, key: &str) -> Option<&'a Replication> {
-    let replication = bucket.replication.as_deref()?;
-    (!bucket.is_excluded_from_versioning(key)).then_some(replication)
+/// Why a version is not sent to a target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Skip {
+    /// No rule matches its key and tags, or the key is excluded from versioning.
+    NoRule,
+    /// The rule does not replicate delete markers.
+    DeleteMarker,
+    /// A lifecycle rule added the marker.
+    Lifecycle,
+    /// It predates a rule that does not replicate existing objects.
+    ExistingObject,
+    /// It came from another site.
+    Replica,
+}
+
+impl Skip {
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::NoRule => "no-rule",
+            Self::DeleteMarker => "delete-marker",
+            Self::Lifecycle => "lifecycle",
+            Self::ExistingObject => "existing-object",
+            Self::Replica => "replica",
+        }
+    }
+}
+
+pub(crate) fn targets_of(bucket: &Bucket) -> impl Iterator<Item = &RemoteTarget> {
+    bucket.replication.iter().flat_map(|it| it.all_targets())
 }
 
 /// Returns the rule with the highest priority that matches a key with these tags.
 pub(crate) fn matching_rule<'a>(
-    replication: &'a Replication,
+    bucket: &'a Bucket,
     target: &'a RemoteTarget,
     key: &str,
     tags: &[(String, String)],
 ) -> Option<&'a ActiveRule> {
+    if bucket.is_excluded_from_versioning(key) && !target.is_standby() {
+        return None;
+    }
     let matches = |ActiveRule { rule, .. }: &&ActiveRule| {
         key.starts_with(&rule.prefix) && rule.tags.iter().all(|tag| tags.contains(tag))
     };
-    let rules = replication.rules_of(&target.arn).filter(matches);
+    let rules = bucket
+        .replication
+        .as_ref()?
+        .rules_of(&target.arn)
+        .filter(matches);
     rules.max_by_key(|active| active.rule.priority)
 }
 
 /// Returns whether a new object with these tags is replicated to any target.
 pub fn is_selected(bucket: &Bucket, key: &str, tags: &[(String, String)]) -> bool {
-    replication_of(bucket, key).is_some_and(|replication| {
-        let mut targets = replication.targets.iter();
-        targets.any(|target| matching_rule(replication, target, key, tags).is_some())
-    })
+    targets_of(bucket).any(|target| matching_rule(bucket, target, key, tags).is_some())
 }
 
-/// Returns whether a rule covers a version that it matches, given its age and origin.
-pub(crate) fn is_due(active: &ActiveRule, target: &RemoteTarget, header: &RecordHeader) -> bool {
-    let is_covered = active.rule.existing_objects || header.modified.as_millis() >= active.since_ms;
-    // A replica is sent back only by a resync, which restores a site that has lost it.
-    is_covered && (!header.is_replica() || required_resync(target, header) > 0)
+/// Checks that a rule covers a version that it matches, given its age and origin.
+fn check_due(
+    active: &ActiveRule,
+    target: &RemoteTarget,
+    header: &RecordHeader,
+) -> Result<(), Skip> {
+    let is_existing = header.modified.as_millis() < active.since_ms;
+    if is_existing && !active.rule.existing_objects {
+        return Err(Skip::ExistingObject);
+    }
+    // A replica is sent only to fill or restore a site. The daily scan would undo the deletions
+    // and expirations at the other site of a pair.
+    let is_resynced = target
+        .resync
+        .as_ref()
+        .is_some_and(|it| header.modified.as_millis() <= it.before_ms);
+    let is_filled = target.is_catching_up() && (is_existing || is_resynced);
+    if header.is_replica() && !is_filled && !target.is_standby() {
+        return Err(Skip::Replica);
+    }
+    Ok(())
 }
 
 /// Returns the number of the resync that a version's receipt must have seen, or 0.
 fn required_resync(target: &RemoteTarget, header: &RecordHeader) -> u32 {
     let resync = target.resync.as_ref();
     let resync = resync.filter(|resync| header.modified.as_millis() <= resync.before_ms);
-    resync.map_or(0, |resync| resync.number)
+    resync.map_or(target.rebuilt_resync, |resync| resync.number)
 }
 
 /// A version or delete marker, with the replication settings of its bucket.
 #[derive(Clone, Copy)]
 pub struct Version<'a> {
-    replication: Option<&'a Replication>,
+    bucket: &'a Bucket,
     pub(crate) key: &'a str,
     pub(crate) header: &'a RecordHeader,
     pub(crate) metadata: &'a ObjectMetadata,
@@ -86,7 +131,7 @@ impl<'a> Version<'a> {
         metadata: &'a ObjectMetadata,
     ) -> Self {
         Self {
-            replication: replication_of(bucket, key),
+            bucket,
             key,
             header,
             metadata,
@@ -95,17 +140,25 @@ impl<'a> Version<'a> {
 
     /// Returns the most severe status at any target, or `None` if the version is not replicated.
     pub fn status(self) -> Option<Status> {
-        self.statuses().map(|(_, status)| status).max()
+        targets_of(self.bucket)
+            .filter_map(|target| self.status_at(target))
+            .max()
     }
 
     /// Returns whether a target may still lack the version, so that it must not expire.
-    pub fn is_unreplicated(self) -> bool {
-        self.status() > Some(Status::Completed)
+    ///
+    /// `is_queued` returns whether the key may have queue entries for a target. A new version that is
+    /// dated before its rule has one, but no status.
+    pub fn is_unreplicated(self, is_queued: &dyn Fn(TargetId) -> bool) -> bool {
+        targets_of(self.bucket).any(|target| match self.assess(target) {
+            Ok(status) => status != Status::Completed,
+            Err(skip) => skip == Skip::ExistingObject && is_queued(TargetId(target.id)),
+        })
     }
 
-    pub(crate) fn statuses(self) -> impl Iterator<Item = (&'a RemoteTarget, Status)> {
-        let targets = self.replication.into_iter().flat_map(|it| &it.targets);
-        targets.filter_map(move |target| Some((target, self.status_at(target)?)))
+    /// Returns whether the version is a replica, and the target treats those differently.
+    pub(crate) fn is_replica_for(self, target: &RemoteTarget) -> bool {
+        self.header.is_replica() && !target.is_standby()
     }
 
     pub(crate) fn is_marker(self) -> bool {
@@ -113,20 +166,38 @@ impl<'a> Version<'a> {
     }
 
     /// Returns the rule that sends the version to a target.
-    pub(crate) fn rule(self, target: &'a RemoteTarget) -> Option<&'a ActiveRule> {
-        let active = matching_rule(self.replication?, target, self.key, &self.metadata.tags)?;
-        let is_exempt = self.metadata.receipts.contains(&Receipt::EXEMPT);
-        (!is_exempt && (!self.is_marker() || active.rule.delete_markers)).then_some(active)
+    pub(crate) fn rule(self, target: &'a RemoteTarget) -> Result<&'a ActiveRule, Skip> {
+        let active = matching_rule(self.bucket, target, self.key, &self.metadata.tags)
+            .ok_or(Skip::NoRule)?;
+        if self.is_marker() && !active.rule.delete_markers {
+            return Err(Skip::DeleteMarker);
+        }
+        // A new target receives the objects that had expired, and must not serve them as current.
+        let since_ms = if target.since_ms == 0 {
+            active.since_ms
+        } else {
+            target.since_ms
+        };
+        let is_sent = target.is_standby() || self.header.modified.as_millis() < since_ms;
+        if self.metadata.receipts.contains(&Receipt::EXPIRY) && !is_sent {
+            return Err(Skip::Lifecycle);
+        }
+        Ok(active)
     }
 
     pub(crate) fn status_at(self, target: &'a RemoteTarget) -> Option<Status> {
+        self.assess(target).ok()
+    }
+
+    /// Returns the status at a target, or why the version has none.
+    pub(crate) fn assess(self, target: &'a RemoteTarget) -> Result<Status, Skip> {
         let active = self.rule(target)?;
         let Some(receipt) = self.receipt(target) else {
-            return is_due(active, target, self.header).then_some(Status::Pending);
+            return check_due(active, target, self.header).map(|()| Status::Pending);
         };
         // The metadata of a replica also changes through replication, which queues nothing.
-        let is_unchanged = || self.header.is_replica() || receipt.digest == self.digest();
-        Some(match receipt.state {
+        let is_unchanged = || self.is_replica_for(target) || receipt.digest == self.digest();
+        Ok(match receipt.state {
             ReceiptState::Failed => Status::Failed,
             ReceiptState::Completed if self.is_current(receipt, target) && is_unchanged() => {
                 Status::Completed
@@ -176,6 +247,10 @@ impl<'a> Version<'a> {
                 .to_string()
                 .as_bytes(),
         );
+        // A null version can be replaced within its millisecond.
+        if self.header.version == VersionId::Null {
+            hasher.update(self.header.etag.to_string().as_bytes());
+        }
         let mut digest = [0; 8];
         hasher.finalize_xof().fill(&mut digest);
         u64::from_le_bytes(digest)

@@ -10,7 +10,7 @@ use store::{
 };
 use types::{BucketId, NanoTimestamp, RecordHeader, RetentionMode};
 
-use crate::status::{Version, matching_rule, replication_of};
+use crate::status::{Version, matching_rule, targets_of};
 
 /// The payload of a queue entry. It is stored as JSON, so the names are permanent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,7 +66,7 @@ impl Deletion {
 /// Selects the changes that are queued for remote targets.
 pub struct ReplicationRules {
     cluster_state: Arc<ClusterState>,
-    limit: BacklogLimit,
+    entries_max: u64,
 }
 
 impl ReplicationRules {
@@ -74,10 +74,7 @@ impl ReplicationRules {
     pub fn new(cluster_state: &Arc<ClusterState>, entries_max: u64) -> Self {
         Self {
             cluster_state: Arc::clone(cluster_state),
-            limit: BacklogLimit {
-                entries_max,
-                when_full: WhenFull::Drop,
-            },
+            entries_max,
         }
     }
 }
@@ -102,11 +99,10 @@ impl QueueRules for ReplicationRules {
             Some(NewEntry {
                 target: TargetId(target.id),
                 payload: serde_json::to_vec(&task).ok()?.into(),
-                limit: self.limit,
+                limit: limit_for(task.cause, change.context.origin, self.entries_max),
             })
         };
-        let targets = bucket.replication.iter().flat_map(|it| &it.targets);
-        targets.filter_map(entry).collect()
+        targets_of(bucket).filter_map(entry).collect()
     }
 
     fn target_name(&self, TargetId(id): TargetId) -> Option<String> {
@@ -116,33 +112,53 @@ impl QueueRules for ReplicationRules {
     }
 }
 
+/// Returns the bound on the backlog for a change. No scan can find a deletion that was dropped, so
+/// those of clients get more room, and lifecycle rules wait for it.
+pub(crate) fn limit_for(cause: Cause, origin: ChangeOrigin, entries_max: u64) -> BacklogLimit {
+    let (entries_max, when_full) = match (cause, origin) {
+        (_, ChangeOrigin::Lifecycle) => (entries_max.div_ceil(2), WhenFull::Refuse),
+        (Cause::Deleted(_), _) => (entries_max.saturating_mul(5), WhenFull::Drop),
+        _ => (entries_max, WhenFull::Drop),
+    };
+    BacklogLimit {
+        entries_max,
+        when_full,
+    }
+}
+
 /// Returns why a change is queued for a target, or `None` if it is not.
-fn cause_of(change: &Change<'_>, bucket: &Bucket, target: &RemoteTarget) -> Option<Cause> {
+pub(crate) fn cause_of(
+    change: &Change<'_>,
+    bucket: &Bucket,
+    target: &RemoteTarget,
+) -> Option<Cause> {
     let none = ObjectMetadata::default();
     let metadata = change.metadata.unwrap_or(&none);
-    let is_local = matches!(
-        change.context.origin,
-        ChangeOrigin::Client | ChangeOrigin::Import
-    );
+    // A standby receives every change, whatever has caused it.
+    let is_local = target.is_standby()
+        || matches!(
+            change.context.origin,
+            ChangeOrigin::Client | ChangeOrigin::Import
+        );
     let version = Version::new(bucket, change.key, change.header, metadata);
     match change.kind {
         ChangeKind::Created | ChangeKind::DeleteMarkerCreated => {
-            let is_expiry = change.context.origin == ChangeOrigin::Lifecycle;
-            let rule = version.rule(target);
-            rule.filter(|_| !is_expiry && !change.header.is_replica())?;
+            version
+                .rule(target)
+                .ok()
+                .filter(|_| is_local && !version.is_replica_for(target))?;
             Some(Cause::Created)
         }
         ChangeKind::TagsChanged | ChangeKind::RetentionChanged | ChangeKind::LegalHoldChanged => {
             // A change that arrives from one replica is passed on to the others, and renews the
             // receipts. It goes no further, because there it arrives at a replica.
-            let is_sent_back = version.rule(target)?.rule.replica_modifications && is_local;
+            let is_sent_back = version.rule(target).ok()?.rule.replica_modifications && is_local;
             (!change.header.is_replica() || is_sent_back).then_some(Cause::Changed)
         }
         ChangeKind::ReplicationRequested(id) => (id == target.id).then_some(Cause::Scanned),
         ChangeKind::VersionDeleted => {
-            let replication = replication_of(bucket, change.key).filter(|_| is_local)?;
-            let tags = &metadata.tags;
-            let active = matching_rule(replication, target, change.key, tags)?;
+            let active =
+                matching_rule(bucket, target, change.key, &metadata.tags).filter(|_| is_local)?;
             let deletion = Deletion::of(change.removed?, metadata);
             let is_sent = active.rule.deletes && !target.config.is_plain_s3;
             is_sent.then_some(Cause::Deleted(deletion))

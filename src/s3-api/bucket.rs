@@ -191,10 +191,11 @@ pub(crate) fn get_location(
 }
 
 /// Handles `GetBucketVersioning`. By the deployment ID, replication recognises Sarsen, and its
-/// own deployment, behind any address.
+/// own deployment, behind any address. By the creation time, it recognises a recreated bucket.
 pub(crate) fn get_versioning(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
-    let document = iam::versioning_document(&req.bucket(&op.bucket)?);
-    let response = S3Response::xml(StatusCode::OK, document);
+    let bucket = req.bucket(&op.bucket)?;
+    let response = S3Response::xml(StatusCode::OK, iam::versioning_document(&bucket))
+        .with_header_str("x-sarsen-bucket-created", &bucket.created_ms.to_string());
     Ok(response.with_header_str("x-sarsen-deployment-id", &req.state.deployment))
 }
 

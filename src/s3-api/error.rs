@@ -26,6 +26,10 @@ pub(crate) fn map_store_error(error: &store::Error) -> S3Error {
         Error::Unavailable(cause @ (Cause::QueueFull | Cause::QueueEntryTooLarge)) => {
             return S3Error::new(ErrorCode::ServiceUnavailable, cause.to_string());
         }
+        // A 503 would make a replication source pause all its other changes too.
+        Error::Unavailable(cause @ Cause::TombstoneNotCollected) => {
+            return S3Error::new(ErrorCode::OperationAborted, cause.to_string());
+        }
         Error::Unavailable(_) => ErrorCode::ServiceUnavailable,
         Error::Damaged | Error::CorruptName(_) => ErrorCode::InternalError,
     };

@@ -346,9 +346,8 @@ pub(crate) async fn complete(
         sse::encrypt_checksums(sse_mode, &mut checksum)?;
         let sizes = validated.parts.iter().map(|part| part.extent.plain_size());
         let (size, tags) = (sizes.sum(), &upload.metadata.tags);
-        handler
-            .check_upload_quota((&bucket, &op.key), &req, size)
-            .await?;
+        let target = (&bucket, &op.key);
+        handler.check_upload_quota(target, &req, size).await?;
         expiration = expiration_of(handler, (&bucket, &op.key), size, tags, now);
         status = initial_status(&req, (&bucket, &op.key), tags);
         let foreign = foreign::completed_version(handler, (object, sse_mode), &req, &upload)?;

@@ -158,7 +158,10 @@ impl S3Request {
     /// Looks up a bucket in the request's cluster state, or fails with `NoSuchBucket`.
     pub(crate) fn bucket(&self, name: &BucketName) -> Result<Bucket, S3Error> {
         let bucket = self.state.buckets.get(name.as_str());
-        Ok(bucket.ok_or(ErrorCode::NoSuchBucket)?.clone())
+        let mut bucket = bucket.ok_or(ErrorCode::NoSuchBucket)?.clone();
+        // A standby must store whatever its primary has accepted.
+        bucket.quota.take_if(|_| self.state.is_standby());
+        Ok(bucket)
     }
 
     /// Reads the request's XML or JSON body, then authorizes the request again.
@@ -224,6 +227,9 @@ impl S3Request {
             action,
         )
         .await?;
+        if !op.is_listen() {
+            restrictions::check_writable(&state, ctx.identity(), self.foreign.is_some())?;
+        }
         if let Some(name) = op.bucket().filter(|_| !matches!(op, Op::CreateBucket(_))) {
             let id = |state: &State| state.buckets.get(name.as_str()).map(|bucket| bucket.id());
             if id(&self.state) != id(&state) {
@@ -304,6 +310,9 @@ impl S3Handler {
         let grant = authorization::authorize_op(self, &ctx, &state, write, action).await?;
         let signature = authenticated.verified.as_ref();
         restrictions::check(&state, &request, signature, &self.owner)?;
+        if !matches!(head.method, Method::GET | Method::HEAD) {
+            restrictions::check_writable(&state, ctx.identity(), request.foreign.is_some())?;
+        }
         check_keys_are_protected(&request, client)?;
         let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
         let is_checked_again = matches!(head.method, Method::PUT | Method::POST)

@@ -81,6 +81,7 @@ impl S3Handler {
         if zip::may_depend_on_header(&head) {
             builder = builder.with_header(VARY, zip::EXTRACT_HEADER);
         }
+        builder = foreign::with_server_id(builder, &head.headers, self);
         builder = foreign::with_readiness(builder, &head.headers)
             .with_header(REQUEST_ID, &request_id)
             .with_header(HOST_ID, &self.owner.id)

@@ -1,5 +1,6 @@
 //! Requests to the MinIO-compatible admin API. Bodies that contain secrets are encrypted.
 
+use admin_types::lifecycle::DryRunReport;
 use auth::{Salt, SecretKey, decrypt_payload, encrypt_payload};
 use bytes::Bytes;
 use http::Method;
@@ -156,6 +157,33 @@ impl<'a> AdminRequest<'a> {
 
     fn invalid_response(&self) -> Error {
         Error::InvalidResponse(self.request.key.clone())
+    }
+}
+
+impl S3Client {
+    /// Returns what the rules in a lifecycle configuration would change in a bucket on Sarsen now.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the rules are invalid, or the caller may not list the bucket.
+    pub async fn dry_run_lifecycle(
+        &self,
+        bucket: &str,
+        document: &str,
+    ) -> Result<DryRunReport, Error> {
+        let mut report = DryRunReport::default();
+        loop {
+            let mut request = AdminRequest::new(self, Method::POST, "lifecycle/dry-run")
+                .query("bucket", bucket)
+                .raw_body(document.into());
+            if let Some(marker) = &report.next_marker {
+                request = request.query("marker", marker);
+            }
+            report.merge(request.read_json().await?);
+            if report.next_marker.is_none() {
+                return Ok(report);
+            }
+        }
     }
 }
 

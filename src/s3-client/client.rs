@@ -28,6 +28,7 @@ use crate::json_lines::JsonLines;
 use crate::rate_limit::RateLimiter;
 use crate::request::{ApiRequest, ApiResponse, MAX_XML_LEN};
 use crate::resolver::{HostOverride, Resolver};
+use crate::responder::Responder;
 use crate::sse::SseRules;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -83,6 +84,8 @@ pub struct TransportOptions {
     pub idle_timeout: Option<Duration>,
     /// The number of attempts after transient errors. The default is 6.
     pub max_attempts: Option<u32>,
+    /// The server whose responses are accepted.
+    pub responder: Responder,
 }
 
 /// A response whose body has not been read yet.
@@ -520,7 +523,16 @@ impl S3Client {
             // A failure to print cannot be reported.
             let _ = writeln!(stderr(), "{method} {path}?{query}: {outcome}");
         }
-        result
+        match result {
+            Ok((response, _)) if !self.transport.responder.accepts(request, &response) => Err((
+                Error::OtherServer {
+                    url: self.url(),
+                    status: response.status.as_u16(),
+                },
+                false,
+            )),
+            result => result,
+        }
     }
 
     /// Sends the request and waits for the headers of the response.

@@ -16,6 +16,14 @@ pub enum Error {
         /// The root cause.
         reason: String,
     },
+    /// The response does not come from the [`Responder`](crate::Responder).
+    #[error("{url}: a proxy or another server responded with status {status}")]
+    OtherServer {
+        /// The server URL.
+        url: String,
+        /// The HTTP status.
+        status: u16,
+    },
     /// The server returned an error response.
     #[error("{0}")]
     Api(Box<ApiError>),
@@ -43,6 +51,8 @@ pub struct ApiError {
     pub message: String,
     /// The value of the `x-sarsen-error-reason` header, or `""`.
     pub reason: String,
+    /// The version ID of the delete marker that the request found, or `""`.
+    pub marker_id: String,
     /// The region that the request should have been signed for.
     pub region: Option<String>,
 }
@@ -106,7 +116,10 @@ impl Error {
     pub fn is_retryable(&self) -> bool {
         match self {
             Self::Api(api_error) => api_error.is_retryable(),
-            _ => matches!(self, Self::Unreachable { .. } | Self::Source(_)),
+            _ => matches!(
+                self,
+                Self::Unreachable { .. } | Self::OtherServer { .. } | Self::Source(_)
+            ),
         }
     }
 }

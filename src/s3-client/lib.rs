@@ -18,10 +18,12 @@ mod list_page;
 mod listing;
 mod multipart;
 mod object;
+mod peer;
 mod rate_limit;
 mod read;
 mod request;
 mod resolver;
+mod responder;
 mod sse;
 #[cfg(test)]
 mod tests;
@@ -39,13 +41,15 @@ pub use list_page::{ListKind, ListPage, ListQuery, PageEntry};
 pub use listing::{ListedVersion, VersionLister};
 pub use multipart::UploadedPart;
 pub use object::{Payload, Stored};
+pub use peer::ServerKind;
 pub use rate_limit::RateLimiter;
 pub use request::{ApiRequest, ApiResponse, child_text};
-pub use resolver::{HostOverride, parse_override};
+pub use resolver::{HostOverride, is_loopback, parse_override};
+pub use responder::{Responder, SERVER_ID};
 pub use sse::{SseMode, SseRules};
 pub use tls::{TlsVerification, tls_config};
 pub use version::{
     ChangeTimes, ForeignPart, ForeignVersion, NULL_VERSION, RemoteKey, VersionAttributes,
     VersionEncryption, decode_metadata, is_metadata_header, tagging_header,
 };
-pub use write::ReadRange;
+pub use write::{ReadRange, Written};

@@ -105,7 +105,7 @@ impl RemoteKey<'_> {
         }
     }
 
-    fn read_request(self, method: Method, id: Option<&str>) -> ApiRequest {
+    pub(crate) fn read_request(self, method: Method, id: Option<&str>) -> ApiRequest {
         let request = self.request(method, id);
         request
             .header("x-amz-checksum-mode", HeaderValue::from_static("ENABLED"))
@@ -142,6 +142,11 @@ impl RemoteKey<'_> {
                 checksum: parse_checksum(headers),
                 attributes,
                 is_replica: text("x-amz-replication-status") == Some("REPLICA"),
+                omitted: headers
+                    .keys()
+                    .map(|name| name.to_string())
+                    .filter(|name| is_omitted(name))
+                    .collect(),
                 ..ForeignVersion::default()
             })
         };
@@ -158,6 +163,10 @@ impl RemoteKey<'_> {
         }
         Ok(version)
     }
+}
+
+fn is_omitted(header: &str) -> bool {
+    header == "x-amz-server-side-encryption-context" || header.starts_with("x-minio-meta-")
 }
 
 fn content_length(headers: &HeaderMap) -> Option<u64> {

@@ -159,6 +159,10 @@ impl ApiResponse {
             resource: resource.to_owned(),
             status: self.status.as_u16(),
             reason: self.header("x-sarsen-error-reason").to_owned(),
+            marker_id: match self.header("x-amz-delete-marker") {
+                "true" => self.header("x-amz-version-id").to_owned(),
+                _ => String::new(),
+            },
             region: region.map(str::to_owned),
             ..ApiError::default()
         };

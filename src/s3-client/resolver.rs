@@ -58,3 +58,30 @@ impl Service<Name> for Resolver {
         })
     }
 }
+
+/// Returns whether `HOST` or `HOST:PORT` names this machine.
+pub fn is_loopback(endpoint: &str) -> bool {
+    endpoint
+        .parse::<http::uri::Authority>()
+        .is_ok_and(|authority| {
+            let host = authority.host().trim_matches(['[', ']']);
+            host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_this_machine_counts_as_loopback() {
+        let endpoints = [
+            "localhost",
+            "127.0.0.2:9000",
+            "[::1]:1",
+            "10.0.0.1",
+            "localhost.example.org",
+        ];
+        assert_eq!(endpoints.map(is_loopback), [true, true, true, false, false]);
+    }
+}

@@ -72,6 +72,11 @@ pub struct ForeignVersion {
     pub changed: ChangeTimes,
     /// Whether the version has, or is written with, the replication status `REPLICA`.
     pub is_replica: bool,
+    /// Whether a null version replaces the stored one even if that is later. Only Sarsen compares
+    /// their times.
+    pub replaces_later: bool,
+    /// The names of the version's headers that a copy does not get.
+    pub omitted: Vec<String>,
 }
 
 /// One part of a multipart object.

@@ -17,6 +17,7 @@ use crate::body::ByteStream;
 use crate::error::Error;
 use crate::multipart::UploadedPart;
 use crate::object::{Payload, Stored};
+use crate::request::ApiResponse;
 use crate::version::{
     ForeignPart, ForeignVersion, NULL_VERSION, RemoteKey, STORAGE_CLASS, set_header,
 };
@@ -31,6 +32,30 @@ const SPLIT_PART_LEN: u64 = 1 << 30;
 /// Opens a byte range of a version's data. It is called once per part and attempt.
 pub type ReadRange<'a> =
     dyn Fn(Range<u64>) -> BoxFuture<'a, Result<ByteStream, Error>> + Send + Sync + 'a;
+
+/// The effect of [`RemoteKey::put_version`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Written {
+    /// The server has the version.
+    Stored,
+    /// The server has kept its null version, which may be this one or a later one.
+    NullVersionKept,
+}
+
+impl ForeignVersion {
+    /// Returns whether a copy lacks the version's checksum, because that of a part is unknown.
+    pub fn loses_checksum(&self) -> bool {
+        self.checksum.is_some_and(|it| match self.parts[..] {
+            [] => it.kind == ChecksumType::Composite,
+            _ => !parts_match(&it, &self.parts),
+        })
+    }
+
+    /// Returns whether a server's response names this version. MinIO omits the ID `null`.
+    fn is_confirmed_by(&self, etag: &str, id: Option<&str>) -> bool {
+        (self.etag.is_empty() || self.etag == etag) && self.id == id.unwrap_or(NULL_VERSION)
+    }
+}
 
 /// The headers and query that differ between a foreign and a plain upload.
 #[derive(Default)]
@@ -49,30 +74,44 @@ impl RemoteKey<'_> {
     /// # Errors
     ///
     /// - [`Error::ChecksumMismatch`] if the data does not match the ETag or checksum.
+    /// - [`Error::InvalidResponse`] if the server does not confirm the ID and the ETag.
     /// - Status 409 if the server has this ID with another modification time.
     /// - The errors of `read`.
     pub async fn put_version(
         self,
         version: &ForeignVersion,
         read: &ReadRange<'_>,
-    ) -> Result<(), Error> {
+    ) -> Result<Written, Error> {
         let identity = Identity {
             id: Some(&version.id),
             at_creation: change_headers(version)?,
             at_completion: identity_headers(version)?,
         };
-        match self.upload(version, &identity, read).await {
+        let is_null = version.id == NULL_VERSION;
+        let unconfirmed = match self.upload(version, &identity, read).await {
+            Ok(stored) if version.is_confirmed_by(&stored.etag, stored.version_id.as_deref()) => {
+                return Ok(Written::Stored);
+            }
+            // MinIO's response to an encrypted upload can have another ETag than its object.
+            Ok(_) => self.invalid_response(),
             Err(Error::Api(error)) if error.status == 412 && error.resource == self.name() => {
-                Ok(())
+                if is_null {
+                    return Ok(Written::NullVersionKept);
+                }
+                Error::Api(error)
             }
             // A server that has the version may close the connection before its 412 can be read.
-            Err(error @ Error::Unreachable { .. }) if version.id != NULL_VERSION => {
-                match self.describe(Some(&version.id)).await {
-                    Ok(stored) if stored.etag == version.etag => Ok(()),
-                    _ => Err(error),
-                }
+            Err(error @ Error::Unreachable { .. }) if !is_null => error,
+            Err(error) => return Err(error),
+        };
+        match self.describe(Some(&version.id)).await {
+            Ok(stored)
+                if stored.size == version.size
+                    && version.is_confirmed_by(&stored.etag, Some(&stored.id)) =>
+            {
+                Ok(Written::Stored)
             }
-            result => result.map(drop),
+            _ => Err(unconfirmed),
         }
     }
 
@@ -89,20 +128,18 @@ impl RemoteKey<'_> {
         self.upload(version, &Identity::default(), read).await
     }
 
-    /// Writes a delete marker with the ID and modification time of `marker`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the request fails, for example because the bucket is not versioned.
-    pub async fn put_delete_marker(self, marker: &ForeignVersion) -> Result<(), Error> {
+    pub(crate) async fn send_delete_marker(
+        self,
+        marker: &ForeignVersion,
+    ) -> Result<ApiResponse, Error> {
         let request = self.request(Method::DELETE, Some(&marker.id));
         let mut request = request.headers(&identity_headers(marker)?);
         set_header(&mut request.headers, "x-minio-source-deletemarker", "true")?;
-        self.client.send(&request).await.map(drop)
+        self.client.send_delete(&request).await
     }
 
     /// Deletes a version or delete marker, if it exists. Sarsen keeps a version whose modification
-    /// time differs from that of `version`, unless that is 0. `extra` holds additional headers.
+    /// time differs from that of `version`, unless that is 0.
     ///
     /// # Errors
     ///
@@ -110,44 +147,40 @@ impl RemoteKey<'_> {
     pub async fn delete_version(
         self,
         version: &ForeignVersion,
-        extra: &HeaderMap,
+        bypass_governance: bool,
     ) -> Result<(), Error> {
         let request = self.request(Method::DELETE, Some(&version.id));
-        let mut request = request.headers(&origin_headers(version)?).headers(extra);
+        let mut request = request
+            .headers(&origin_headers(version)?)
+            .bypass_governance(bypass_governance);
         if version.modified_nanos != 0 {
             let time = format_time(version.modified_nanos);
             set_header(&mut request.headers, "x-sarsen-source-version-mtime", &time)?;
         }
-        match self.client.send(&request).await {
+        match self.client.send_delete(&request).await {
             Err(error) if matches!(error.code(), "NoSuchKey" | "NoSuchVersion") => Ok(()),
             result => result.map(drop),
         }
     }
 
-    /// Sets the tags, retention and legal hold of an existing version. The server keeps each value
-    /// that it changed after the time in `version.changed`. `extra` holds additional headers.
-    ///
-    /// # Errors
-    ///
-    /// Status 404 if the version does not exist.
-    pub async fn update_metadata(
-        self,
-        version: &ForeignVersion,
-        extra: &HeaderMap,
-    ) -> Result<(), Error> {
+    /// Copies a version onto itself, which sets its tags and its lock.
+    pub(crate) async fn update_metadata(self, version: &ForeignVersion) -> Result<(), Error> {
         let mut headers = version.attributes.metadata_headers()?;
         // MinIO would rewrite the data.
         headers.remove(STORAGE_CLASS);
         let request = self.request(Method::PUT, Some(&version.id));
         let source = format!("{}?{}", request.path(true), request.query);
         set_header(&mut headers, "x-amz-copy-source", &source)?;
+
         set_header(&mut headers, "x-amz-tagging-directive", "REPLACE")?;
         let request = request
             .headers(&headers)
             .headers(&identity_headers(version)?)
             .headers(&change_headers(version)?)
-            .headers(extra);
-        self.client.send(&request).await.map(drop)
+            .bypass_governance(version.changed.retention.is_some());
+        self.send_for_result(&request, "CopyObjectResult")
+            .await
+            .map(drop)
     }
 
     async fn upload(
@@ -285,6 +318,9 @@ fn identity_headers(version: &ForeignVersion) -> Result<HeaderMap, Error> {
     let mut headers = origin_headers(version)?;
     let modified = format_time(version.modified_nanos);
     set_header(&mut headers, "x-minio-source-mtime", &modified)?;
+    if version.replaces_later {
+        set_header(&mut headers, "x-sarsen-source-replace-later", "true")?;
+    }
     if !version.etag.is_empty() {
         set_header(&mut headers, "x-minio-source-etag", &version.etag)?;
     }

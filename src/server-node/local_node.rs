@@ -521,6 +521,7 @@ impl MonitoredNode for LocalNode {
             snapshots: self.cluster_state.snapshot_stats(),
             certificate_expiry_s: self.certificate_expiry_s(),
             replication: self.replicator.report(None).targets,
+            sites: self.replicator.local_site_status(),
             heal: self.heal_metrics(&peers),
             lifecycle: self.store.counters().lifecycle(),
             queue: self.store.queue().stats(),

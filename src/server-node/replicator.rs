@@ -1,5 +1,6 @@
 //! Connects outgoing bucket replication to the node's keys, trust store and peers.
 
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ pub fn new_replicator(
     (cluster_state, store, keyring): (&Arc<ClusterState>, &Arc<Store>, &Arc<Keyring>),
     admin_client: Option<NodeAdminClient>,
     node: &str,
+    (listening, serves_tls): (&[SocketAddr], bool),
     ca_paths: &[PathBuf],
 ) -> Arc<Replicator> {
     Replicator::new(ReplicatorConfig {
@@ -26,6 +28,8 @@ pub fn new_replicator(
         decryptor: Box::new(ReplicationDecryptor::new(store, cluster_state, keyring)),
         tls: server_certs::trust::client_config(ca_paths),
         node: node.to_owned(),
+        local_address: listening.first().copied().map(to_connectable),
+        serves_tls,
         fetch_peer_reports: Box::new(move |bucket| {
             let client = admin_client.clone();
             Box::pin(async move {
@@ -39,4 +43,14 @@ pub fn new_replicator(
             })
         }),
     })
+}
+
+/// Replaces a wildcard address with the loopback address.
+fn to_connectable(mut address: SocketAddr) -> SocketAddr {
+    match address {
+        _ if !address.ip().is_unspecified() => {}
+        SocketAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    address
 }

@@ -295,6 +295,7 @@ mod tests {
                 certificate_expiry_s: None,
                 heal,
                 replication: Vec::new(),
+                sites: Default::default(),
                 lifecycle: store::LifecycleStats::default(),
                 queue: Vec::new(),
                 audit: Vec::new(),

@@ -389,6 +389,7 @@ fn build_node(
         (&started.cluster_state, &started.store, &background.keyring),
         admin_client.clone(),
         &sources.node_info.node,
+        (&listening, certificates.is_some()),
         &config.webhooks.ca_paths,
     );
     background.tasks.spawn(Arc::clone(&replicator).run());
@@ -801,8 +802,8 @@ fn start_maintenance(
         Arc::<ClusterConditions>::clone(&conditions),
         config.lifecycle_day,
         Box::new(move |bucket, change| sinks.audit.record_expiry(bucket, change)),
-        |bucket, key, header, metadata| {
-            Version::new(bucket, key, header, metadata).is_unreplicated()
+        |bucket, key, header, metadata, is_queued| {
+            Version::new(bucket, key, header, metadata).is_unreplicated(is_queued)
         },
     );
     tasks.spawn(started.store.queue().run());

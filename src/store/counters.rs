@@ -45,6 +45,7 @@ pub struct Counters {
     repaired: AtomicU64,
     unrecoverable: AtomicU64,
     tombstones: AtomicU64,
+    renewal_requests: AtomicU64,
     reencoded: AtomicU64,
     moved: AtomicU64,
     presumed_listings: AtomicU64,
@@ -80,6 +81,15 @@ impl Counters {
     /// Tombstones that this process has committed.
     pub fn tombstones(&self) -> u64 {
         self.tombstones.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether an import waits for a lease renewal, and clears the request.
+    pub fn take_renewal_request(&self) -> bool {
+        self.renewal_requests.swap(0, Ordering::Relaxed) > 0
+    }
+
+    pub(crate) fn request_lease_renewal(&self) {
+        self.renewal_requests.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Keys that this process has moved to another pool.

@@ -189,6 +189,12 @@ pub enum Cause {
     /// Some slots had no leaseholder that had loaded their queue entries.
     #[error("part of the event queue is unreachable: retry when all nodes and drives are online")]
     QueueNotLoaded,
+    /// A version that this deployment created and deleted cannot be imported until heal has
+    /// collected its tombstone. The collection has been requested.
+    #[error(
+        "the deletion of this version is still being finished: retry when all drives are online"
+    )]
+    TombstoneNotCollected,
 }
 
 impl From<NameError> for Error {

@@ -15,10 +15,11 @@ use crate::error::Error;
 use crate::multipart::SetUploads;
 use crate::object::get::live_versions;
 use crate::protocol::preconditions::Preconditions;
-use crate::protocol::queue::{ChangeOrigin, EventContext};
+use crate::protocol::queue::{ChangeOrigin, EventContext, TargetId};
 use crate::protocol::write::{DeleteParams, Versioning};
-use crate::record::location::{KeyLocation, UploadLocation};
+use crate::record::location::{KeyLocation, UploadLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
+use crate::record::receipt::Receipt;
 use crate::set::lifecycle_source::LifecycleChange;
 use crate::set::{DriveResponses, ErasureSet};
 
@@ -65,6 +66,16 @@ impl<'a> Evaluation<'a> {
     }
 }
 
+/// Returns whether the current version is a local delete marker that hides an object which arrived
+/// after it. If a lifecycle rule added the marker, it was meant for that object's predecessor.
+pub(crate) fn has_late_successor(headers: &[RecordHeader]) -> bool {
+    matches!(headers, [marker, hidden, ..]
+        if marker.kind == RecordKind::DeleteMarker
+            && marker.foreign.is_none()
+            && hidden.kind == RecordKind::Object
+            && hidden.created_seq > marker.created_seq)
+}
+
 impl ErasureSet {
     /// Returns the changes that are due for a key with the live versions `headers`, newest first.
     ///
@@ -78,6 +89,21 @@ impl ErasureSet {
     ) -> Result<Vec<Action<'a>>, Error> {
         let (mut actions, needed) = evaluation.without_tags(key, headers);
         let load = |index: usize| self.load_metadata(loc, headers.get(index), responses);
+        if has_late_successor(headers)
+            && load(0)
+                .await?
+                .is_some_and(|it| it.receipts.contains(&Receipt::EXPIRY))
+        {
+            let (kind, rule) = (
+                ActionKind::RemoveDeleteMarker,
+                evaluation.rules.iter().next(),
+            );
+            return Ok(Vec::from_iter(rule.map(|rule| Action {
+                kind,
+                index: 0,
+                rule,
+            })));
+        }
         if !needed.is_empty() {
             let mut tags = BTreeMap::new();
             for index in needed {
@@ -90,7 +116,8 @@ impl ErasureSet {
             let (object, mut allowed) = ((loc.record_key.bucket(), key), Vec::new());
             for action in actions {
                 let header = headers.get(action.index).ok_or(Error::Damaged)?;
-                let is_replicated = |it| !source.is_unreplicated(object, header, &it);
+                let is_queued = |target| self.may_have_entries(loc, target);
+                let is_replicated = |it| !source.is_unreplicated(object, header, &it, &is_queued);
                 if action.kind == ActionKind::AddDeleteMarker
                     || load(action.index).await?.is_some_and(is_replicated)
                 {
@@ -120,6 +147,17 @@ impl ErasureSet {
             }
         }
         Ok(allowed)
+    }
+
+    /// Returns whether this process is the key's leaseholder, and cannot rule out queue entries.
+    fn may_have_entries(&self, loc: &KeyLocation, target: TargetId) -> bool {
+        if !self.leaseholder.holds(loc.slot) {
+            return false;
+        }
+        let located = locate_record(self.deployment, &loc.record_key);
+        let state = self.backlog.state.lock();
+        !state.is_loaded(loc.slot, self.number)
+            || located.is_none_or(|(_, _, location)| state.has_more_than(0, target, &location))
     }
 
     /// Returns a version's metadata, or `None` if it is corrupt or has just been replaced. Such a

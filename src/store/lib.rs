@@ -103,8 +103,8 @@ pub use protocol::heal::{
 pub use protocol::preconditions::{EtagPattern, Preconditions};
 pub use protocol::queue::{
     BacklogLimit, Change, ChangeKind, ChangeOrigin, CurrentVersion, DeliveryLimits,
-    DeliveryOutcome, EventContext, NewEntry, QueueConsumer, QueueRules, QueuedEntry, TargetId,
-    TargetStats, WhenFull,
+    DeliveryOutcome, EventContext, NewEntry, QueueConsumer, QueueProgress, QueueRules, QueuedEntry,
+    TargetId, TargetStats, WhenFull,
 };
 pub use protocol::transport::{ForwardError, ForwardFuture, ForwardTransport, NoPeers};
 pub use protocol::write::{

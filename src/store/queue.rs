@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 use types::Slot;
 
 use crate::pools::{KeySets, Pools};
-use crate::protocol::queue::{TargetId, TargetStats};
+use crate::protocol::queue::{QueueProgress, TargetId, TargetStats};
 use crate::record::location::SlotMask;
 use crate::set::ErasureSet;
 use crate::set::backlog::{Backlog, BacklogState};
@@ -103,16 +103,37 @@ impl DurableQueue {
         }
     }
 
+    /// Returns the slots of which the backlog has all pending entries.
+    fn loaded_slots(&self, state: &BacklogState) -> impl Iterator<Item = Slot> {
+        (0..Slot::COUNT).map(Slot::new).filter(|slot| {
+            let mut sets = self.sets.iter().filter(|set| self.stores_slot(set, *slot));
+            sets.all(|set| state.is_loaded(*slot, set.number))
+        })
+    }
+
+    pub(crate) fn progress(&self, targets: &[TargetId]) -> QueueProgress {
+        let state = self.backlog.state.lock();
+        let leases = self
+            .loaded_slots(&state)
+            .filter_map(|slot| Some((slot, state.epoch_of(slot)?)));
+        let backlogs = || {
+            targets
+                .iter()
+                .filter_map(|target| state.targets.get(target))
+        };
+        QueueProgress {
+            leases: leases.collect(),
+            pending: backlogs().map(|it| it.len()).sum(),
+            oldest: backlogs().filter_map(|it| it.oldest_change()).min(),
+        }
+    }
+
     /// Removes the pending entries of a target. Returns their number, and the slots in which none
     /// can remain. The overflow markers stay, unless the target has been removed.
     pub(crate) async fn purge(&self, target: TargetId, is_removed: bool) -> (u64, SlotMask) {
         let (purged, slots) = {
             let mut state = self.backlog.state.lock();
-            let is_loaded = |slot: &Slot| {
-                let mut sets = self.sets.iter().filter(|set| self.stores_slot(set, *slot));
-                sets.all(|set| state.is_loaded(*slot, set.number))
-            };
-            let slots = (0..Slot::COUNT).map(Slot::new).filter(is_loaded).collect();
+            let slots = self.loaded_slots(&state).collect();
             let backlog = state.target(target);
             let purged = backlog.len();
             backlog.stats.dropped += purged;

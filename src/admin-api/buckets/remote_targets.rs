@@ -11,6 +11,7 @@ use cluster_state::{
 };
 use http::Method;
 use http::uri::Authority;
+use replication::BacklogFilter;
 use s3_types::{ErrorCode, Query, S3Error};
 use types::{BucketName, DeploymentId};
 
@@ -42,8 +43,8 @@ enum Kind {
     /// Changes the settings with these names.
     UpdateTarget(BTreeSet<String>),
     RemoveTarget(String),
-    /// Lists the versions that are not replicated, by prefix and ARN, and optionally the others.
-    Diff((String, String), bool),
+    /// Lists the versions that are not replicated.
+    Diff(BacklogFilter),
     /// Lists the recent failures of one node, or of all.
     RecentFailures(Option<String>),
 }
@@ -66,9 +67,12 @@ impl ReplicationOp {
             }
             ("PUT", "set-remote-target") => Kind::AddTarget,
             ("DELETE", "remove-remote-target") => Kind::RemoveTarget(text("arn")),
-            ("POST", "replication/diff") => {
-                Kind::Diff((text("prefix"), text("arn")), is_set("verbose"))
-            }
+            ("POST", "replication/diff") => Kind::Diff(BacklogFilter {
+                prefix: text("prefix"),
+                arn: text("arn"),
+                with_completed: is_set("verbose"),
+                with_skipped: is_set("skipped"),
+            }),
             ("GET", "replication/mrf") => {
                 Kind::RecentFailures(Some(text("node")).filter(|it| !matches!(&**it, "" | "all")))
             }
@@ -109,11 +113,11 @@ impl ReplicationOp {
                 *response.status_mut() = http::StatusCode::NO_CONTENT;
                 Ok(response)
             }
-            Kind::Diff(filter, is_verbose) => {
-                if !filter.1.is_empty() {
-                    find(&replication, &filter.1)?;
+            Kind::Diff(filter) => {
+                if !filter.arn.is_empty() {
+                    find(&replication, &filter.arn)?;
                 }
-                let lines = || replicator.list_backlog(bucket.clone(), filter, is_verbose);
+                let lines = || replicator.list_backlog(bucket.clone(), filter);
                 ctx.streams.stream_lines(lines)
             }
             Kind::RecentFailures(node) => {
@@ -157,7 +161,12 @@ fn list(
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
     let reports = ctx.deployment.replicator().report(Some(name)).targets;
-    let describe = |RemoteTarget { arn, config, .. }: &RemoteTarget| {
+    let describe = |RemoteTarget {
+                        arn,
+                        config,
+                        missed,
+                        ..
+                    }: &RemoteTarget| {
         let report = reports.iter().find(|report| report.arn == *arn);
         let path = config
             .virtual_hosted
@@ -184,6 +193,8 @@ fn list(
             is_online: report.is_none_or(|report| report.is_online),
             latency: report.map(|report| report.latency).unwrap_or_default(),
             plain_s3: config.is_plain_s3,
+            failed_versions: missed.versions,
+            missed_deletions: missed.deletions,
         }
     };
     json_response(&replication.targets.iter().map(describe).collect::<Vec<_>>())
@@ -202,7 +213,8 @@ async fn set(
     if request.replication_sync || enables_proxy {
         return Err(feature_error(unsupported::TARGET_OPTION_MESSAGE));
     }
-    let mut config = parse_config(&request)?;
+    let mut config = parse_server(&request)?;
+    config.bucket = parse_bucket(&request.target_bucket)?.as_str().to_owned();
     let is_same_bucket = |target: &&RemoteTarget| {
         (&target.config.endpoint, &target.config.bucket) == (&config.endpoint, &config.bucket)
     };
@@ -225,12 +237,15 @@ async fn set(
     }
     // The limit and the interval can be changed while the target is offline.
     let needs_check = |names: &BTreeSet<String>| names.contains("creds") || names.contains("path");
+    let mut identity = String::new();
     if updated.is_none_or(needs_check) {
-        config.is_plain_s3 = ctx
+        let checked = ctx
             .deployment
             .replicator()
             .check_target(source.1, &config)
             .await?;
+        config.is_plain_s3 = checked.is_plain_s3;
+        identity = checked.identity;
     }
     if old.is_some_and(|old| old.config.is_plain_s3 != config.is_plain_s3) {
         return Err(invalid_argument(OTHER_SERVER_MESSAGE));
@@ -246,18 +261,38 @@ async fn set(
         ctx,
     )
     .await?;
+    record_server(source, id, identity, is_moved, ctx).await?;
+    response
+}
+
+/// Records which server a target is, and starts a resync if it has a new address.
+async fn record_server(
+    source: (&str, &Bucket),
+    target: u64,
+    identity: String,
+    is_moved: bool,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
+    let now_ms = ctx.now.as_millis();
+    let identify = ReplicationChange::Identify {
+        target,
+        identity,
+        now_ms,
+    };
+    if identify.required_level() <= ctx.state.format_level {
+        propose(source, identify, ctx).await?;
+    }
     if is_moved {
         // The new server may lack the versions that were sent to the old one.
-        let now_ms = ctx.now.as_millis();
         let resync = ReplicationChange::StartResync {
-            target: id,
+            target,
             id: now_ms.to_string(),
             before_ms: now_ms + CHECK_MARGIN_MS,
             now_ms,
         };
         propose(source, resync, ctx).await?;
     }
-    response
+    Ok(())
 }
 
 const OTHER_SERVER_MESSAGE: &str = "A remote target cannot be changed to another bucket or kind \
@@ -270,7 +305,7 @@ fn new_identity(config: &TargetConfig) -> Result<(u64, String), S3Error> {
     let id = getrandom::u64().map_err(|_| ErrorCode::InternalError)?;
     let (uuid, region) = (DeploymentId::from_bytes(random), config.region.as_deref());
     let (region, bucket) = (region.unwrap_or_default(), &config.bucket);
-    // ID 0 marks the versions that are exempt from replication.
+    // ID 0 marks the delete markers of lifecycle rules.
     Ok((
         id.max(1),
         format!("arn:minio:replication:{region}:{uuid}:{bucket}"),
@@ -303,7 +338,8 @@ fn update_config(
     Ok(config)
 }
 
-fn parse_config(request: &BucketTarget) -> Result<TargetConfig, S3Error> {
+/// Parses the settings of a target, apart from its bucket.
+pub(crate) fn parse_server(request: &BucketTarget) -> Result<TargetConfig, S3Error> {
     let (credentials, endpoint) = (&request.credentials, &request.endpoint);
     let texts = [
         endpoint,
@@ -338,7 +374,7 @@ fn parse_config(request: &BucketTarget) -> Result<TargetConfig, S3Error> {
     Ok(TargetConfig {
         endpoint: endpoint.clone(),
         secure: request.secure,
-        bucket: parse_bucket(&request.target_bucket)?.as_str().to_owned(),
+        bucket: String::new(),
         region: Some(request.region.clone()).filter(|region| !region.is_empty()),
         virtual_hosted: matches!(&*request.path, "on" | "off").then(|| request.path == "off"),
         credential: Credential {

@@ -31,6 +31,9 @@ pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     info.fault_tolerance = Some(availability.tolerance);
     info.warnings = availability.warnings;
     add_event_targets(&mut info, targets);
+    info.warnings.extend(super::standby::warnings(
+        &ctx.deployment.replicator().site_status().await,
+    ));
     info.available_version = ctx.deployment.available_version().await;
     // Only root sees this warning, because it would help other users to guess the secret key.
     let root = ctx

@@ -52,13 +52,14 @@ pub(crate) fn may_export(key: &ServiceAccount, ctx: &AdminContext) -> bool {
     key.owner.is_some() || matches!(ctx.requester.identity(), Identity::Root(_))
 }
 
-/// Fails if the service account is root's and the request comes from neither the root credential
-/// nor root's console session.
+/// Fails if the service account is root's and the request comes from neither the root credential,
+/// root's console session nor the primary site.
 ///
 /// Otherwise a leaked session or service account of root could create a successor.
 pub(crate) fn check_owner(key: &ServiceAccount, ctx: &AdminContext) -> Result<(), S3Error> {
     let is_root = matches!(ctx.requester.identity(), Identity::Root(_));
-    match key.owner.is_some() || is_root && ctx.account_name() == ctx.root_access_key() {
+    let is_root = is_root && ctx.account_name() == ctx.root_access_key();
+    match key.owner.is_some() || is_root || ctx.is_primary_site() {
         true => Ok(()),
         false => Err(denied(
             "Only root can manage root's service accounts. Sign with the root credential.",

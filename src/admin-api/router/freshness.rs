@@ -51,6 +51,7 @@ fn works_without_quorum(parts: &Parts) -> bool {
             "pools/abandon",
             "pools/list",
             "share-links/self",
+            "standby/status",
             "storageinfo",
             "update/status",
             "whoami",

@@ -14,6 +14,7 @@ use crate::cluster::damage::DamageRequest;
 use crate::cluster::fault_map::FaultMapRequest;
 use crate::cluster::heal::HealOp;
 use crate::cluster::history::HistoryRequest;
+use crate::cluster::standby::StandbyOp;
 use crate::iam::access::AccessOp;
 use crate::iam::links::LinkOp;
 use crate::iam::sessions::RevokeRequest;
@@ -78,6 +79,7 @@ pub(crate) enum Op {
     Access(AccessOp),
     Links(LinkOp),
     Replication(ReplicationOp),
+    Standby(StandbyOp),
     FaultMap(FaultMapRequest),
     MetricsHistory(HistoryRequest),
     MasterKeys(KmsOp),
@@ -211,6 +213,7 @@ impl Op {
             .or(DamageRequest::parse(method, path, query)?.map(ClusterOp::Damage))
             .map(Self::Cluster)
             .or(keys)
+            .or(StandbyOp::parse(method, path).map(Self::Standby))
             .or(jobs))
     }
 
@@ -329,6 +332,7 @@ impl Op {
             Self::Access(_) => &[Action::GetUser],
             Self::Links(op) => op.required_actions(),
             Self::Replication(op) => op.required_actions(),
+            Self::Standby(op) => op.required_actions(),
             Self::FaultMap(_) => &[Action::ServerInfo],
             Self::MetricsHistory(_) => &[Action::ServerInfo, Action::Prometheus],
             Self::MasterKeys(op) => op.actions,

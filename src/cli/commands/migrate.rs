@@ -1,4 +1,4 @@
-//! `migrate`: copies a MinIO deployment to Sarsen, and prints the progress and the findings.
+//! `migrate`: copies one deployment to another, and prints the progress and the findings.
 
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use migrate::{Finding, FindingKind, Mode, Options, OwnData, Phase, Progress, Reporter};
-use s3_client::{S3Client, TransportOptions};
+use s3_client::{Responder, S3Client, TransportOptions};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -27,10 +27,10 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub(crate) struct MigrateArgs {
-    /// Alias of the MinIO deployment, with its root credentials. It is only read.
+    /// Alias of the source, with its root credentials. Only --move changes it.
     #[arg(value_name = "OLD")]
     source: String,
-    /// Alias of the Sarsen deployment, with its root credentials.
+    /// Alias of the target, with its root credentials.
     #[arg(value_name = "NEW")]
     target: String,
     /// Change nothing; report what would be copied and what would not carry over.
@@ -48,11 +48,35 @@ pub(crate) struct MigrateArgs {
     merge: bool,
     /// Make NEW equal to OLD. This deletes the identities that only NEW has, and what clients
     /// wrote to the migrated buckets.
-    #[arg(long, conflicts_with = "merge")]
+    #[arg(long, conflicts_with = "merge", group = "removals")]
     overwrite: bool,
-    /// Allow --overwrite although no pass from OLD has written to NEW.
-    #[arg(long, requires = "overwrite")]
+    /// Confirm that what OLD no longer has was deleted on purpose, and remove its copy from NEW.
+    /// Needed after a final pass, after many deletions, and when rolling back.
+    #[arg(long, conflicts_with = "merge", group = "removals")]
+    remove: bool,
+    /// Allow removals although OLD has offline drives, and --overwrite although no pass from OLD has
+    /// written to NEW.
+    #[arg(long, requires = "removals")]
     force: bool,
+    /// Delete each object from OLD once its copy has been read back, so that both fit on the same
+    /// disks. Stop the clients first. Needs --accept-only-copy.
+    #[arg(long = "move", conflicts_with_all = ["presync", "overwrite", "remove"])]
+    moves: bool,
+    /// Confirm that NEW will have the only copy of the moved objects.
+    #[arg(long, requires = "moves")]
+    accept_only_copy: bool,
+    /// Apply lifecycle rules although they expire versions at once.
+    #[arg(long)]
+    apply_lifecycle: bool,
+    /// Copy versions without the tags and ETags that NEW rejects, and accept altered metadata.
+    #[arg(long)]
+    accept_differences: bool,
+    /// Do not copy users, groups, policies and access keys.
+    #[arg(long)]
+    skip_identities: bool,
+    /// Copy root's access keys and administrative rights although NEW has other users.
+    #[arg(long, conflicts_with = "skip_identities")]
+    trust_admins: bool,
     /// Migrate only this bucket, and the identities. Can be repeated.
     #[arg(long, value_name = "NAME")]
     bucket: Vec<String>,
@@ -70,41 +94,40 @@ impl MigrateArgs {
             connect(session, &self.source)?,
             connect(session, &self.target)?,
         );
-        let (options, output) = (self.options(), session.output);
+        if self.moves && !self.accept_only_copy && !self.check {
+            return Err(Error::Usage(format!(
+                "--move deletes the objects from `{}`, and leaves no fallback. Preview it with --check, \
+                 then add --accept-only-copy",
+                self.source
+            )));
+        }
+        let options = self.options();
         let (mode, merges) = (options.mode, options.own_data == OwnData::Keep);
-        let mut meter = Meter::new(output);
-        let bar = meter.bar.clone();
-        let reporter = Arc::new(Reporter::new(move |finding| {
-            // A failure to print must not stop the migration; the exit status still tells.
-            let _ = bar.suspend(|| print_finding(output, finding));
-        }));
-        let mut pass = migrate::run(source, target, options, Arc::clone(&reporter));
-        let result = loop {
-            tokio::select! {
-                result = &mut pass => break result,
-                () = sleep(SAMPLE_INTERVAL) => meter.show(&reporter.progress())?,
-            }
-        };
-        meter.bar.finish_and_clear();
-        result?;
-        let progress = reporter.progress();
+        let progress = run_reported(session.output, async |reporter| {
+            migrate::run(source, target, options, reporter).await
+        })
+        .await?;
         // Only a verification shows whether a failure has left a difference.
         let problems = match mode == Mode::Presync || merges {
             true => progress.differences + progress.failures,
             false => progress.differences,
         };
-        let mut record = counters("summary", &progress);
-        record["status"] = json!(if problems == 0 { "success" } else { "error" });
-        let kept = if merges {
-            " The target's own changes were kept."
-        } else {
-            ""
-        };
-        output.print(record, summary(mode, &progress, problems) + kept)?;
-        match problems {
-            0 => Ok(()),
-            _ => Err(Error::PartialFailure(1)),
+        let mut text = summary(mode, &progress, problems);
+        if merges {
+            text += " The target's own changes were kept.";
         }
+        if let count @ 1.. = progress.versions_freed {
+            text += &format!(
+                " {count} versions ({}) were deleted from the source.",
+                format_size(progress.bytes_freed)
+            );
+        }
+        print_summary(
+            session.output,
+            counters("summary", &progress),
+            &text,
+            problems,
+        )
     }
 
     fn options(self) -> Options {
@@ -121,6 +144,12 @@ impl MigrateArgs {
             },
             buckets: self.bucket.into_iter().collect(),
             is_forced: self.force,
+            removes: self.remove,
+            moves: self.moves,
+            applies_due_rules: self.apply_lifecycle,
+            accepts_differences: self.accept_differences,
+            copies_identities: !self.skip_identities,
+            trusts_admins: self.trust_admins,
             verifies_bytes: self.verify_bytes,
             finds_hidden_keys: !self.skip_hidden_keys,
             workers: self.workers,
@@ -128,15 +157,55 @@ impl MigrateArgs {
     }
 }
 
-fn connect(session: &Session, text: &str) -> Result<Arc<S3Client>, Error> {
+/// Runs `work`, and prints its findings and progress. Returns its final counters.
+pub(super) async fn run_reported(
+    output: Output,
+    work: impl AsyncFnOnce(Arc<Reporter>) -> Result<(), s3_client::Error>,
+) -> Result<Progress, Error> {
+    let mut meter = Meter::new(output);
+    let bar = meter.bar.clone();
+    let reporter = Arc::new(Reporter::new(move |finding| {
+        // A failure to print must not stop the work; the exit status still tells.
+        let _ = bar.suspend(|| print_finding(output, finding));
+    }));
+    let mut work = std::pin::pin!(work(Arc::clone(&reporter)));
+    let result = loop {
+        tokio::select! {
+            result = &mut work => break result,
+            () = sleep(SAMPLE_INTERVAL) => meter.show(&reporter.progress())?,
+        }
+    };
+    meter.bar.finish_and_clear();
+    result?;
+    Ok(reporter.progress())
+}
+
+/// Prints the last record of a command, and fails if there are `problems`.
+pub(super) fn print_summary(
+    output: Output,
+    mut record: Value,
+    text: &str,
+    problems: u64,
+) -> Result<(), Error> {
+    record["status"] = json!(if problems == 0 { "success" } else { "error" });
+    output.print(record, text)?;
+    match problems {
+        0 => Ok(()),
+        _ => Err(Error::PartialFailure(1)),
+    }
+}
+
+/// Returns a client for Sarsen or MinIO, which accepts no response of a proxy.
+pub(super) fn connect(session: &Session, text: &str) -> Result<Arc<S3Client>, Error> {
     let remote = session.parse_remote(text)?;
     if !remote.bucket.is_empty() {
         return Err(Error::Usage(format!(
-            "`{text}` is not an alias: select buckets with --bucket"
+            "`{text}` is not an alias. `migrate` selects buckets with --bucket"
         )));
     }
     let transport = TransportOptions {
         idle_timeout: Some(IDLE_TIMEOUT),
+        responder: Responder::WithRequestId,
         ..session.transport.clone()
     };
     let alias = session.config.alias(&remote.alias).unwrap_or_default();
@@ -150,6 +219,8 @@ fn connect(session: &Session, text: &str) -> Result<Arc<S3Client>, Error> {
 fn print_finding(output: Output, finding: &Finding) -> Result<(), Error> {
     let (kind, label) = match finding.kind {
         FindingKind::Warning => ("warning", "Warning"),
+        FindingKind::Removal => ("removal", "Removed"),
+        FindingKind::Repair => ("repair", "Repaired"),
         FindingKind::Failure => ("failure", "Failed"),
         FindingKind::Difference => ("difference", "Differs"),
     };
@@ -160,7 +231,7 @@ fn print_finding(output: Output, finding: &Finding) -> Result<(), Error> {
         ..
     } = finding;
     let record = json!({
-        "status": if finding.kind == FindingKind::Warning { "success" } else { "error" },
+        "status": if matches!(kind, "failure" | "difference") { "error" } else { "success" },
         "type": kind,
         "subject": subject,
         "versionId": version_id,
@@ -181,7 +252,7 @@ fn print_finding(output: Output, finding: &Finding) -> Result<(), Error> {
     )
 }
 
-fn counters(kind: &str, progress: &Progress) -> Value {
+pub(super) fn counters(kind: &str, progress: &Progress) -> Value {
     json!({
         "type": kind,
         "versionsToCopy": progress.versions_total,
@@ -190,6 +261,7 @@ fn counters(kind: &str, progress: &Progress) -> Value {
         "bytesCopied": progress.bytes_copied,
         "versionsUpdated": progress.versions_updated,
         "versionsRemoved": progress.versions_removed,
+        "versionsFreed": progress.versions_freed,
         "settingsChanged": progress.settings_changed,
         "failures": progress.failures,
         "differences": progress.differences,
@@ -269,6 +341,7 @@ fn describe(progress: &Progress, elapsed: Duration) -> (Value, String) {
     let mut record = counters("progress", progress);
     let (phase, label) = match progress.phase {
         Phase::Scan => ("scan", "Scanning"),
+        Phase::Copy if progress.waiting_for_space > 0 => ("wait", "Waiting for free space"),
         Phase::Copy => ("copy", "Copying"),
         Phase::Verify => ("verify", "Verifying"),
     };

@@ -3,6 +3,7 @@
 mod document;
 mod flags;
 mod status;
+mod verify;
 
 use std::io::{read_to_string, stdin};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 
 use self::flags::{AddArgs, UpdateArgs};
 use self::status::{BacklogArgs, ResyncCommand};
+use self::verify::{RestoreArgs, VerifyArgs};
 use crate::error::Error;
 use crate::session::Session;
 
@@ -55,6 +57,10 @@ pub(crate) enum ReplicateCommand {
     /// List the versions that failed recently, or all that are not replicated.
     #[command(alias = "diff")]
     Backlog(BacklogArgs),
+    /// Compare the versions, tags and locks of two sites, and optionally repair the second.
+    Verify(VerifyArgs),
+    /// Copy deleted or lost versions back from a replica, with their IDs and times.
+    Restore(RestoreArgs),
     /// Print the rules as JSON.
     Export {
         /// ALIAS/BUCKET.
@@ -199,6 +205,8 @@ impl ReplicateCommand {
             Self::Status { nodes, path } => status::show(session, &path, nodes).await,
             Self::Resync(resync) => resync.run(session).await,
             Self::Backlog(backlog) => backlog.run(session).await,
+            Self::Verify(verify) => verify.run(session).await,
+            Self::Restore(restore) => restore.run(session).await,
             Self::Export { path } => {
                 let rules = Source::resolve(session, &path)?.require_rules().await?;
                 let rules: Vec<_> = rules.iter().map(document::to_json).collect();

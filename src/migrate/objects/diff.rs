@@ -5,9 +5,10 @@ use std::collections::HashMap;
 use http::HeaderMap;
 use s3_client::{ForeignVersion, ListedVersion, VersionAttributes, VersionEncryption};
 use s3_types::{TagSet, TagTarget};
-use types::ObjectKey;
+use types::{Etag, ObjectKey, ObjectLock};
 
 pub(super) const NANOS_PER_MILLI: u64 = 1_000_000;
+const ACCEPT: &str = "`migrate --accept-differences` copies it without that";
 
 /// The result of the comparison for one version ID.
 #[derive(Debug, PartialEq, Eq)]
@@ -79,9 +80,10 @@ pub(super) fn diff(
     deltas
 }
 
+/// An empty ETag in `a` stands for one that the target cannot store.
 fn is_same_version(a: &ListedVersion, b: &ListedVersion) -> bool {
     (a.is_delete_marker, a.modified, a.size) == (b.is_delete_marker, b.modified, b.size)
-        && (a.is_delete_marker || a.etag == b.etag)
+        && (a.is_delete_marker || a.etag.is_empty() || a.etag == b.etag)
 }
 
 fn listed_attributes_match(source: &ListedVersion, target: &ListedVersion) -> bool {
@@ -124,6 +126,14 @@ pub(super) fn fixed_differences(
     names_of([("metadata", !has_metadata), ("encryption", !has_encryption)])
 }
 
+/// Returns whether `lock` protects a version less than `other` does.
+pub(super) fn is_weaker(lock: ObjectLock, other: ObjectLock) -> bool {
+    (other.legal_hold == Some(true) && lock.legal_hold != Some(true))
+        || other
+            .retention
+            .is_some_and(|other| !lock.retention.is_some_and(|it| it.extends(other)))
+}
+
 fn names_of<const N: usize>(checks: [(&'static str, bool); N]) -> Vec<&'static str> {
     let differing = checks.into_iter().filter(|(_, differs)| *differs);
     differing.map(|(name, _)| name).collect()
@@ -134,6 +144,11 @@ pub(super) fn obstacle(version: &ListedVersion) -> Option<String> {
     if let Err(error) = ObjectKey::parse(&version.key) {
         return Some(error.to_string());
     }
+    if !version.etag.is_empty() && Etag::parse(&version.etag).is_none() {
+        return Some(format!(
+            "its ETag is neither an MD5 nor that of a multipart upload. {ACCEPT}"
+        ));
+    }
     let attributes = version.attributes.as_ref()?;
     if attributes.encryption == Some(VersionEncryption::Customer) {
         let obstacle = "it is encrypted with SSE-C. Copy it with `cp --enc-c` and the client's key";
@@ -141,7 +156,7 @@ pub(super) fn obstacle(version: &ListedVersion) -> Option<String> {
     }
     let tags = attributes.tags.clone().into_iter().collect();
     let error = TagSet::new(tags, TagTarget::Object).err()?;
-    Some(error.message.to_string())
+    Some(format!("{}. {ACCEPT}", error.message.trim_end_matches('.')))
 }
 
 /// Returns the identity of a listed version.

@@ -17,6 +17,8 @@ const RUN_LEN_MAX: usize = 20_000;
 /// The size limit of a response, which has each hidden object's metadata file from each drive.
 const RESPONSE_LEN_MAX: usize = 32 << 20;
 const METADATA_FILE: &str = "/xl.meta";
+/// MinIO's `**` matches no path with a backslash. Such paths are searched to this depth.
+const BACKSLASH_DEPTH_MAX: usize = 8;
 
 /// Turns the keys of a listing into few glob patterns that match their directories, but no folder.
 #[derive(Default)]
@@ -97,20 +99,86 @@ pub(super) async fn find_below(
     client: &S3Client,
     bucket: &str,
     pattern: &str,
+    has_backslashes: bool,
 ) -> Result<BTreeSet<String>, Error> {
+    let levels = (1..=BACKSLASH_DEPTH_MAX)
+        .filter(|_| has_backslashes)
+        .map(|depth| "/*".repeat(depth));
+    let mut keys = BTreeSet::new();
+    for below in Vec::from_iter(levels.chain(["/*/**".to_owned()])) {
+        let archive = inspect(client, bucket, &format!("{pattern}{below}{METADATA_FILE}")).await?;
+        keys.extend(
+            keys_of(&Vec::from_iter(archive.file_names()), bucket)
+                .ok_or_else(|| invalid_response(client))?,
+        );
+    }
+    Ok(keys)
+}
+
+/// Returns whether a drive has the metadata file of a key, as far as the server reveals it.
+pub(super) async fn is_on_drives(
+    client: &S3Client,
+    bucket: &str,
+    key: &str,
+) -> Result<bool, Error> {
+    let directory = key
+        .strip_suffix('/')
+        .map_or(key.to_owned(), |it| format!("{it}__XLDIR__"));
+    match inspect(
+        client,
+        bucket,
+        &format!("{}{METADATA_FILE}", escape(&directory)),
+    )
+    .await
+    {
+        Err(error) if !error.is_retryable() => Ok(false),
+        archive => Ok(archive?
+            .file_names()
+            .any(|name| name.ends_with(METADATA_FILE))),
+    }
+}
+
+/// Returns the checksum and the time of each drive's format file, as far as the server reveals them.
+pub(crate) async fn format_times(client: &S3Client) -> Result<Vec<String>, Error> {
+    let mut archive = match inspect(client, ".minio.sys", "format.json").await {
+        Err(error) if !error.is_retryable() => return Ok(Vec::new()),
+        archive => archive?,
+    };
+    let indices = 0..archive.len();
+    let describe = |index| {
+        let file = archive
+            .by_index_raw(index)
+            .ok()
+            .filter(|it| it.name().ends_with("/format.json"))?;
+        Some(format!("{:08x} {}", file.crc32(), file.last_modified()?))
+    };
+    Ok(indices.filter_map(describe).collect())
+}
+
+/// Returns the files of all drives that match a glob pattern.
+async fn inspect(
+    client: &S3Client,
+    volume: &str,
+    pattern: &str,
+) -> Result<ZipArchive<Cursor<Vec<u8>>>, Error> {
     let mut request = ApiRequest::service(Method::GET, "minio/admin/v3/inspect-data")
-        .query("volume", bucket)
-        .query("file", &format!("{pattern}/*/**{METADATA_FILE}"));
+        .query("volume", volume)
+        .query("file", pattern);
     request.response_len_max = RESPONSE_LEN_MAX;
     let response = client.send(&request).await?;
     let parse = || {
         // A format version and the key precede the encrypted archive.
         let (key, ciphertext) = response.body.strip_prefix(&[1])?.split_first_chunk()?;
-        let archive = decrypt_with_one_time_key(key, ciphertext)?;
-        let archive = ZipArchive::new(Cursor::new(&archive[..])).ok()?;
-        keys_of(&Vec::from_iter(archive.file_names()), bucket)
+        ZipArchive::new(Cursor::new(
+            decrypt_with_one_time_key(key, ciphertext)?.to_vec(),
+        ))
+        .ok()
     };
-    parse().ok_or_else(|| Error::InvalidResponse(format!("{}: inspect-data", client.name())))
+    parse().ok_or_else(|| invalid_response(client))
+}
+
+fn invalid_response(client: &S3Client) -> Error {
+    Error::InvalidResponse(format!("{}: inspect-data", client.name()))
 }
 
 /// Converts the paths in an archive to keys. Returns `None` if one is not in the bucket.

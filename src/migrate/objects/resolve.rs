@@ -3,27 +3,19 @@
 use std::fmt::Display;
 
 use s3_client::{Error, ListedVersion, NULL_VERSION, VersionEncryption};
-use types::ObjectLock;
+use tokio::time::Instant;
 
-use super::diff::{Delta, changeable_differences, fixed_differences, obstacle};
-use super::transfer::{Copied, KeyPair};
-use super::{Bucket, HIDDEN_KEYS_MAX, OWN_VERSIONS_NAMED_MAX};
+use super::Bucket;
+use super::diff::{Delta, is_weaker};
+use super::transfer::KeyPair;
 use crate::context::{Mode, OwnData};
-use crate::report::{Finding, FindingKind, Phase};
+use crate::report::{FindingKind, Phase};
 
 /// A key, and a version ID if a finding is about one version.
 type Subject<'a> = (&'a str, Option<&'a str>);
 
-fn subject(version: &ListedVersion) -> Subject<'_> {
+pub(super) fn subject(version: &ListedVersion) -> Subject<'_> {
     (&version.key, Some(&version.id))
-}
-
-/// Returns whether `lock` protects a version less than `other` does.
-fn is_weaker(lock: ObjectLock, other: ObjectLock) -> bool {
-    (other.legal_hold == Some(true) && lock.legal_hold != Some(true))
-        || other
-            .retention
-            .is_some_and(|other| !lock.retention.is_some_and(|it| it.extends(other)))
 }
 
 impl Bucket {
@@ -34,7 +26,7 @@ impl Bucket {
         key: &str,
         deltas: Vec<Delta>,
     ) -> Result<(), Error> {
-        let pair = KeyPair::new(&self.context, &self.name, key);
+        let pair = self.context.pair(&self.name, key);
         for delta in &deltas {
             let (version, result) = match delta {
                 Delta::Missing {
@@ -79,6 +71,9 @@ impl Bucket {
         subject: Subject<'_>,
         error: Error,
     ) -> Result<(), Error> {
+        if matches!(error, Error::Config(_)) && self.context.options.moves {
+            return Err(error);
+        }
         if error.is_retryable() {
             self.context.check_reachable().await?;
         }
@@ -101,12 +96,16 @@ impl Bucket {
         (version, rank): (&ListedVersion, u64),
         stale: Option<&ListedVersion>,
     ) -> Result<(), Error> {
-        if let Some(obstacle) = obstacle(version) {
+        if let Some(obstacle) = self.context.copier.obstacle(version) {
             self.report_obstacle(
                 phase,
                 subject(version),
                 format_args!("does not carry over: {obstacle}"),
             );
+            return Ok(());
+        }
+        // MinIO stores a key below another object, but does not list it.
+        if stale.is_none() && phase == Phase::Verify && pair.is_hidden_on_target(version).await? {
             return Ok(());
         }
         if stale.is_some_and(|stale| self.keeps(phase, stale)) {
@@ -116,6 +115,42 @@ impl Bucket {
             }
             return Ok(());
         }
+        if self.was_deleted_on_target(version, stale) {
+            if phase == Phase::Scan {
+                let message = "was deleted from the target after the final pass, and is not copied \
+                               again. `replicate restore` copies it";
+                self.report(self.kind_of_conflict(), subject(version), message);
+            }
+            return Ok(());
+        }
+        // The source has gone back to an earlier null version, so it has lost the one that was copied.
+        if let Some(lost) = stale.filter(|it| {
+            it.id == NULL_VERSION && it.modified > version.modified && it.etag != version.etag
+        }) && phase != Phase::Verify
+            && !self.remove_outdated(phase, pair, lost).await?
+        {
+            return Ok(());
+        }
+        self.copy_missing(phase, pair, (version, rank), stale).await
+    }
+
+    fn was_deleted_on_target(
+        &self,
+        version: &ListedVersion,
+        stale: Option<&ListedVersion>,
+    ) -> bool {
+        stale.is_none()
+            && Some(version.modified.as_millis()) <= self.history.verified_ms
+            && self.context.options.own_data != OwnData::Overwrite
+    }
+
+    async fn copy_missing(
+        &self,
+        phase: Phase,
+        pair: KeyPair<'_>,
+        (version, rank): (&ListedVersion, u64),
+        stale: Option<&ListedVersion>,
+    ) -> Result<(), Error> {
         let reporter = &self.context.reporter;
         match phase {
             Phase::Scan => {
@@ -134,18 +169,15 @@ impl Bucket {
                 });
             }
             Phase::Copy => {
-                // A later `null` version replaces an earlier one by itself.
-                let is_replaced =
-                    |it: &&ListedVersion| it.id == NULL_VERSION && it.modified < version.modified;
-                if let Some(stale) = stale.filter(|stale| !is_replaced(stale)) {
-                    pair.remove(stale).await?;
+                let mut full_since = None;
+                while let Err(error) = pair.replace(stale, version, rank).await {
+                    if !self.context.options.moves || error.status() != Some(507) {
+                        return Err(error);
+                    }
+                    self.context
+                        .wait_for_space(*full_since.get_or_insert_with(Instant::now))
+                        .await?;
                 }
-                if pair.copy(version, rank).await? == Copied::WithoutChecksum {
-                    let message = "its data does not match its ETag or checksum on the source. It \
-                                   was copied as it is";
-                    self.report(FindingKind::Warning, subject(version), message);
-                }
-                reporter.count(|it| it.versions_copied += 1);
             }
             Phase::Verify => {
                 self.tally.lock().is_incomplete = true;
@@ -165,16 +197,16 @@ impl Bucket {
         pair: KeyPair<'_>,
         copy: &ListedVersion,
     ) -> Result<(), Error> {
-        let (id, options) = (Some(&*copy.id), &self.context.options);
-        let (source, target) =
-            tokio::try_join!(pair.source.describe(id), pair.target.describe(id))?;
-        let fixed = fixed_differences(&source.attributes, &target.attributes).join(" and ");
-        if !fixed.is_empty() {
-            let message =
-                format!("differs in {fixed}. Remove it from the target, and migrate again");
+        let (found, options) = (
+            pair.compare_attributes(&copy.id).await?,
+            &self.context.options,
+        );
+        let (fixed, changed) = (&found.fixed, &found.changeable);
+        if !fixed.is_empty() && !options.accepts_differences {
+            let message = format!("differs in {fixed}. To accept that, add --accept-differences");
             self.report_obstacle(phase, subject(copy), message);
         }
-        let changed = changeable_differences(&source.attributes, &target.attributes).join(" and ");
+        let overrides = options.own_data == OwnData::Overwrite;
         let count = || self.context.reporter.count(|it| it.versions_updated += 1);
         match phase {
             _ if changed.is_empty() => {}
@@ -182,20 +214,16 @@ impl Bucket {
                 self.tally.lock().writes += 1;
                 (options.mode == Mode::Check).then(count);
             }
-            Phase::Copy if !copy.is_imported && options.own_data != OwnData::Overwrite => {}
+            Phase::Copy if !self.history.is_shared(copy) && !overrides => {}
             Phase::Copy => {
-                let copy = ListedVersion {
-                    attributes: Some(target.attributes),
-                    ..copy.clone()
-                };
-                pair.update(&copy, source).await?;
+                pair.update(copy, &found.target, found.source).await?;
                 count();
             }
             Phase::Verify => {
                 let message = format!(
                     "differs in {changed}. A change on the target is only undone by --overwrite"
                 );
-                let kind = match is_weaker(target.attributes.lock, source.attributes.lock) {
+                let kind = match is_weaker(found.target.lock, found.source.lock) {
                     true => FindingKind::Difference,
                     false => self.kind_of_conflict(),
                 };
@@ -207,89 +235,13 @@ impl Bucket {
             && !pair.has_equal_data(&copy.id).await?
         {
             let message = "has other data on the target. Remove it there, and migrate again";
-            self.report(FindingKind::Difference, subject(copy), message);
+            self.report_obstacle(phase, subject(copy), message);
         }
         Ok(())
-    }
-
-    async fn resolve_extra(
-        &self,
-        phase: Phase,
-        pair: KeyPair<'_>,
-        copy: &ListedVersion,
-    ) -> Result<(), Error> {
-        if self.keeps(phase, copy) {
-            return Ok(());
-        }
-        // A listing alone does not prove that the source has deleted a version.
-        if pair.source_has(&copy.id).await? {
-            let is_noted = {
-                let keys = &mut self.tally.lock().hidden_keys;
-                keys.len() < HIDDEN_KEYS_MAX
-                    && (keys.insert(copy.key.clone()) || keys.contains(&copy.key))
-            };
-            // Only a key below another object can be hidden.
-            if !is_noted || !copy.key.contains('/') {
-                let message =
-                    "is omitted from the listing of the source, which may lack other keys too";
-                self.report_obstacle(phase, subject(copy), message);
-            }
-            return Ok(());
-        }
-        match phase {
-            Phase::Scan => self.tally.lock().removals += 1,
-            Phase::Copy if self.take_removal() => {
-                pair.remove(copy).await?;
-                self.context.reporter.count(|it| it.versions_removed += 1);
-            }
-            Phase::Copy => {}
-            Phase::Verify => {
-                self.report(
-                    self.kind_of_conflict(),
-                    subject(copy),
-                    "exists only on the target",
-                );
-            }
-        }
-        Ok(())
-    }
-
-    fn take_removal(&self) -> bool {
-        let mut tally = self.tally.lock();
-        let left = tally.removal_budget.checked_sub(1);
-        tally.removal_budget = left.unwrap_or(0);
-        left.is_some()
-    }
-
-    /// Returns whether a version that only the target has is its own and must stay, and accounts
-    /// for it.
-    fn keeps(&self, phase: Phase, version: &ListedVersion) -> bool {
-        let own_data = self.context.options.own_data;
-        if own_data == OwnData::Overwrite || (version.is_imported && self.is_owned) {
-            return false;
-        }
-        if version.is_delete_marker && self.has_lifecycle {
-            if phase == Phase::Scan {
-                let message = "is a delete marker that only the target has, probably from a \
-                               lifecycle rule. It is kept";
-                self.report(FindingKind::Warning, subject(version), message);
-            }
-            return true;
-        }
-        let is_named = phase == Phase::Verify || {
-            let mut tally = self.tally.lock();
-            tally.own_versions += u64::from(phase == Phase::Scan);
-            phase == Phase::Scan && tally.own_versions <= OWN_VERSIONS_NAMED_MAX
-        };
-        if is_named && own_data == OwnData::Refuse {
-            let message = "was written to the target by another client";
-            self.report(FindingKind::Difference, subject(version), message);
-        }
-        true
     }
 
     /// Returns how a difference counts that the target's own clients may have caused.
-    fn kind_of_conflict(&self) -> FindingKind {
+    pub(super) fn kind_of_conflict(&self) -> FindingKind {
         match self.context.options.own_data {
             OwnData::Keep => FindingKind::Warning,
             _ => FindingKind::Difference,
@@ -313,12 +265,9 @@ impl Bucket {
         }
     }
 
-    fn report(&self, kind: FindingKind, (key, id): Subject<'_>, message: impl Display) {
-        self.context.reporter.report_finding(&Finding {
-            kind,
-            subject: format!("{}/{key}", self.name),
-            version_id: id.map(str::to_owned),
-            message: message.to_string(),
-        });
+    pub(super) fn report(&self, kind: FindingKind, subject: Subject<'_>, message: impl Display) {
+        self.context
+            .reporter
+            .report_version(kind, &self.name, subject, message);
     }
 }

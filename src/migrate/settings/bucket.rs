@@ -13,12 +13,19 @@ use serde_json::{Value, json};
 use types::BucketName;
 use zip::ZipArchive;
 
-use super::{Change, Entry, Setting, Settings, Timing, sort_policy};
+use super::{Change, Entry, Setting, Settings, Snapshot, Timing, normalize_policy};
 use crate::context::Context;
+use crate::history::History;
 use crate::report::FindingKind;
+use crate::state::State;
 
 /// How many settings are read concurrently.
 const CONCURRENT_READS: usize = 16;
+/// The settings that a move replaces on the source. A quota of one byte stops the writes of
+/// forgotten clients, and the move's deletions must not reach applications as events.
+const SUSPENDED: [BucketSetting; 2] = [BucketSetting::Quota, BucketSetting::Notification];
+/// How many of the versions that lifecycle rules would expire are named.
+const DUE_VERSIONS_NAMED_MAX: usize = 10;
 
 /// The settings of a bucket, in the order in which they are applied.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +91,37 @@ impl BucketSetting {
         ApiRequest::new(method, bucket, "").query(self.label(), "")
     }
 
+    /// Returns the setting's document, or `""` if it is not set.
+    async fn fetch(self, client: &S3Client, bucket: &str) -> Result<String, Error> {
+        let body = match self {
+            Self::Quota => {
+                AdminRequest::new(client, Method::GET, "get-bucket-quota")
+                    .query("bucket", bucket)
+                    .read_bytes()
+                    .await
+            }
+            _ => client
+                .send(&self.request(Method::GET, bucket))
+                .await
+                .map(|it| it.body),
+        };
+        let text = match body {
+            Err(error) if matches!(error.status(), Some(404 | 501)) => return Ok(String::new()),
+            body => String::from_utf8(body?.into())
+                .ok()
+                .filter(|it| !it.is_empty()),
+        };
+        text.ok_or_else(|| Error::InvalidResponse(format!("{}/{bucket}", client.name())))
+    }
+
+    fn to_entry(self, bucket: &str, document: &str, arns: &[String]) -> Option<Entry> {
+        if document.is_empty() {
+            return None;
+        }
+        self.parse(bucket, document.as_bytes(), arns)
+            .unwrap_or_else(|error| Some(Entry::unsupported(error.message)))
+    }
+
     /// Parses a document as Sarsen would. Returns `None` if it stands for an unset value.
     fn parse(self, bucket: &str, body: &[u8], arns: &[String]) -> Result<Option<Entry>, S3Error> {
         let document = match self {
@@ -126,6 +164,8 @@ impl BucketSetting {
             }
             Self::Notification => return parse_notification(body, arns),
             Self::Lifecycle => s3_types::lifecycle_configuration(&s3_types::parse_lifecycle(body)?),
+            // MinIO returns an empty configuration once the rules are removed.
+            Self::Replication if !body.windows(6).any(|it| it == b"<Rule>") => return Ok(None),
             Self::Replication => {
                 let obstacle = "servers do not reveal the credentials of their replication \
                                 targets. Add the rules again with `replicate add`";
@@ -143,18 +183,7 @@ pub(super) async fn read(
     arns: &[String],
 ) -> Result<BTreeMap<Setting, Entry>, Error> {
     let read = |(bucket, kind): (String, BucketSetting)| async move {
-        let body = match kind {
-            BucketSetting::Quota => {
-                let request = AdminRequest::new(client, Method::GET, "get-bucket-quota");
-                request.query("bucket", &bucket).read_bytes().await
-            }
-            _ => (client.send(&kind.request(Method::GET, &bucket)).await).map(|it| it.body),
-        };
-        let entry = match body {
-            Err(error) if matches!(error.status(), Some(404 | 501)) => None,
-            body => (kind.parse(&bucket, &body?, arns))
-                .unwrap_or_else(|error| Some(Entry::unsupported(error.message))),
-        };
+        let entry = kind.to_entry(&bucket, &kind.fetch(client, &bucket).await?, arns);
         if kind == BucketSetting::Encryption
             && entry.is_some()
             && !has_own_encryption(client, &bucket).await?
@@ -257,6 +286,109 @@ async fn write(
     client.send(&request.with_content_md5()).await.map(drop)
 }
 
+pub(super) fn enabled_versioning() -> Option<Entry> {
+    let document = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>";
+    BucketSetting::Versioning.to_entry("", document, &[])
+}
+
+/// Records the [`SUSPENDED`] settings of a bucket on the source, then replaces them.
+pub(crate) async fn suspend_source(
+    context: &Context,
+    state: &mut State,
+    bucket: &str,
+) -> Result<(), Error> {
+    for kind in SUSPENDED {
+        let document = kind.fetch(&context.source, bucket).await?;
+        state
+            .history_mut(bucket)
+            .suspended
+            .entry(kind.label().to_owned())
+            .or_insert(document);
+    }
+    state.save(context).await?;
+    let quota = Entry::new(json!(BucketQuota::new(Some(1))).to_string());
+    write(&context.source, bucket, BucketSetting::Quota, Some(&quota)).await?;
+    write(&context.source, bucket, BucketSetting::Notification, None).await
+}
+
+/// Undoes [`suspend_source`], if it was called.
+pub(crate) async fn resume_source(
+    context: &Context,
+    state: &mut State,
+    bucket: &str,
+) -> Result<(), Error> {
+    for kind in SUSPENDED {
+        if let Some(document) = state.history_mut(bucket).suspended.remove(kind.label()) {
+            let entry = kind
+                .to_entry(bucket, &document, &[])
+                .map(|_| Entry::new(document));
+            write(&context.source, bucket, kind, entry.as_ref()).await?;
+        }
+    }
+    state.save(context).await
+}
+
+/// Puts the values from before [`suspend_source`] into a snapshot of the source.
+pub(super) fn restore_suspended(
+    source: &mut Snapshot,
+    bucket: &str,
+    history: &History,
+    arns: &[String],
+) {
+    for kind in SUSPENDED {
+        if let Some(document) = history.suspended.get(kind.label()) {
+            let setting = Setting::Bucket(bucket.to_owned(), kind);
+            source.0.remove(&setting);
+            source.0.extend(
+                kind.to_entry(bucket, document, arns)
+                    .map(|entry| (setting, entry)),
+            );
+        }
+    }
+}
+
+/// Reports the target's versions that lifecycle `rules` would expire now. Returns whether there
+/// are any.
+pub(super) async fn report_due_versions(
+    context: &Context,
+    bucket: &str,
+    rules: &Entry,
+) -> Result<bool, Error> {
+    let report = match context
+        .target
+        .dry_run_lifecycle(bucket, &rules.document)
+        .await
+    {
+        Err(error) if error.code() == "NoSuchBucket" => return Ok(false),
+        report => report?,
+    };
+    let expires = |action: &str| !matches!(action, "abort-upload" | "remove-delete-marker");
+    let count: u64 = report
+        .totals
+        .iter()
+        .filter(|(action, _)| expires(action))
+        .map(|(_, it)| it.count)
+        .sum();
+    for it in report
+        .examples
+        .iter()
+        .filter(|it| expires(&it.action))
+        .take(DUE_VERSIONS_NAMED_MAX)
+    {
+        let message = format_args!(
+            "is one of {count} versions that the lifecycle rules would expire (rule `{}`)",
+            it.rule
+        );
+        context.reporter.report_version(
+            FindingKind::Warning,
+            bucket,
+            (&it.key, it.version_id.as_deref()),
+            message,
+        );
+    }
+    Ok(count > 0)
+}
+
 /// Returns the name of the master key in an encryption setting.
 pub(super) fn master_key(entry: &Entry) -> Option<String> {
     let config = s3_types::parse_encryption(entry.document.as_bytes()).ok()?;
@@ -268,7 +400,7 @@ pub(super) fn master_key(entry: &Entry) -> Option<String> {
 
 fn parse_policy(bucket: &str, body: &[u8]) -> Result<String, String> {
     let mut policy: Value = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    sort_policy(&mut policy);
+    normalize_policy(&mut policy);
     let bucket = BucketName::parse(bucket).map_err(|error| error.to_string())?;
     let text = policy.to_string();
     Policy::validate_for_bucket(&text, &bucket).map_err(|error| error.to_string())?;

@@ -7,19 +7,19 @@ use admin_types::iam::{SERVICE_ACCOUNT_LIFETIME_MS, UpdateGroupRequest};
 use admin_types::iam_archive::IamImportReport;
 use auth::{Policy, built_in};
 use http::Method;
-use s3_client::{AdminRequest, Error, S3Client, array_items, now, str_field};
+use s3_client::{AdminRequest, Error, S3Client, ServerKind, array_items, now, str_field};
 use s3_types::{iso8601, parse_iso8601};
 use serde_json::{Map, Value, json};
 use zip::result::{ZipError, ZipResult};
 use zip::write::SimpleFileOptions;
 use zip::{ZipArchive, ZipWriter};
 
-use super::{Change, Entry, Setting, Snapshot, sort_policy};
+use super::{Change, Entry, Setting, Snapshot, normalize_policy};
 use crate::context::Context;
 use crate::report::FindingKind;
 
 /// Stands for the root user, whose name may differ, as the parent of an access key.
-const ROOT: &str = "";
+pub(super) const ROOT: &str = "";
 
 /// The kinds of entries in an IAM archive, in the order in which they can be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,11 +74,11 @@ impl IdentityKind {
 type Entries = Map<String, Value>;
 
 /// Returns the identities of a deployment.
-pub(super) async fn read(client: &S3Client) -> Result<BTreeMap<Setting, Entry>, Error> {
+pub(super) async fn read(client: &S3Client, root: &str) -> Result<BTreeMap<Setting, Entry>, Error> {
     let request = AdminRequest::new(client, Method::GET, "export-iam");
     let archive = request.read_bytes().await?;
     let invalid = |_| Error::InvalidResponse(format!("{}: export-iam", client.name()));
-    parse_archive(&archive, client.access_key()).map_err(invalid)
+    parse_archive(&archive, root).map_err(invalid)
 }
 
 fn parse_archive(archive: &[u8], caller: &str) -> ZipResult<BTreeMap<Setting, Entry>> {
@@ -213,7 +213,7 @@ fn policy_entry(name: &str, mut policy: Value) -> Option<Entry> {
     default
         .iter_mut()
         .chain([&mut policy])
-        .for_each(sort_policy);
+        .for_each(normalize_policy);
     let text = policy.to_string();
     (default != Some(policy)).then(|| match Policy::validate_for_identity(&text) {
         Ok(()) => Entry::new(text),
@@ -238,7 +238,7 @@ fn placeholder_entry(policy: &str, error: &str) -> Entry {
     deny_s3["Resource"] = json!([format!("arn:aws:s3:::{resource}")]);
     statements.push(deny_s3);
     let mut placeholder = json!({ "Version": "2012-10-17", "Statement": statements });
-    sort_policy(&mut placeholder);
+    normalize_policy(&mut placeholder);
     Entry {
         obstacle: Some(format!(
             "{}. Until it is corrected on either side, it {effect} on the target",
@@ -278,7 +278,11 @@ fn access_key_entry(key: &Value, users: &Entries, caller: &str) -> Option<Entry>
         }
     };
     let mut policy = key["sessionPolicy"].clone();
-    sort_policy(&mut policy);
+    // MinIO's own import turns the absence of a policy into this, and the key still inherits.
+    if policy["Statement"].is_null() && str_field(&policy, "Version").is_empty() {
+        policy = Value::Null;
+    }
+    normalize_policy(&mut policy);
     let rejected = Policy::validate_for_identity(&policy.to_string()).err();
     if let Some(error) = rejected.filter(|_| !policy.is_null()) {
         return Some(Entry::unsupported(error));
@@ -303,9 +307,10 @@ pub(super) async fn apply(
     before: &Snapshot,
 ) -> Result<(), Error> {
     let client = &*context.target;
+    let is_minio = context.copier.target_kind == ServerKind::Minio;
     let parse = |entry: &Entry| serde_json::from_str::<Value>(&entry.document).unwrap_or_default();
     let mut files = BTreeMap::<String, Entries>::new();
-    let mut removals = Vec::new();
+    let mut follow_ups = Vec::new();
     for (setting, entry) in changes {
         let Setting::Identity(kind, name) = setting else {
             continue;
@@ -315,13 +320,33 @@ pub(super) async fn apply(
             // An import only adds members.
             let old = before.0.get(setting).map(parse).unwrap_or_default();
             let left = &members(&old) - &members(value.as_ref().unwrap_or(&Value::Null));
-            removals.extend((!left.is_empty()).then(|| (setting, leave_group(client, name, left))));
+            follow_ups
+                .extend((!left.is_empty()).then(|| (setting, leave_group(client, name, left))));
         }
         match &mut value {
-            Some(key) if key["parent"] == ROOT => key["parent"] = client.access_key().into(),
+            Some(key) if *kind == IdentityKind::AccessKey => {
+                key["accessKey"] = name.as_str().into();
+                if key["parent"] == ROOT {
+                    key["parent"] = context.target_root.as_str().into();
+                }
+                // MinIO's import enables every key and group.
+                if is_minio && status(key) == "disabled" {
+                    let request = AdminRequest::new(client, Method::POST, "update-service-account")
+                        .query("accessKey", name);
+                    follow_ups.push((
+                        setting,
+                        request.encrypted_json(&json!({ "newStatus": "off" }))?,
+                    ));
+                }
+            }
+            Some(group) if *kind == IdentityKind::Group && is_minio => {
+                let request =
+                    AdminRequest::new(client, Method::PUT, "set-group-status").query("group", name);
+                follow_ups.push((setting, request.query("status", status(group))));
+            }
             Some(_) => {}
             None if kind.is_mapping() => value = Some(json!({ "policy": "" })),
-            None => removals.push((setting, remove(client, *kind, name))),
+            None => follow_ups.push((setting, remove(client, *kind, name))),
         }
         if let Some(value) = value {
             files
@@ -335,7 +360,7 @@ pub(super) async fn apply(
     for files in [files, keys].iter().filter(|files| !files.is_empty()) {
         import(context, files).await?;
     }
-    for (setting, request) in removals {
+    for (setting, request) in follow_ups {
         match request.send().await {
             Err(error) if error.is_not_found() => {}
             Err(error @ Error::Api(_)) => {
@@ -360,7 +385,9 @@ async fn import(context: &Context, files: &BTreeMap<String, Entries>) -> Result<
     };
     let archive = pack().map_err(|error| Error::Source(error.into()))?;
     let request = AdminRequest::new(&context.target, Method::PUT, "import-iam-v2");
-    let report: IamImportReport = request.raw_body(archive).read_json().await?;
+    let response: Value = request.raw_body(archive).read_json().await?;
+    // MinIO's report has another form. The verification finds what it has left out.
+    let report: IamImportReport = serde_json::from_value(response).unwrap_or_default();
     for (kind, failures) in report.failed {
         for failure in failures {
             let subject = format!("{} ({kind})", failure.name);

@@ -207,6 +207,7 @@ pub(crate) fn resync_status(op: &Resync, req: &S3Request) -> Result<S3Response, 
             failed_replication_count: scan.failed.0,
             failed_replication_size: scan.failed.1,
             scanned_count: scan.scanned,
+            skipped_count: scan.skipped,
             bucket: op.bucket.as_str().to_owned(),
             object: scan.after.clone().unwrap_or_default(),
         })

@@ -30,6 +30,20 @@ pub(crate) fn with_readiness(response: S3Response, request: &HeaderMap) -> S3Res
     }
 }
 
+/// Identifies the deployment to a replication source, which accepts no response from another server.
+/// The request may be anonymous, so the ID is hashed.
+pub(crate) fn with_server_id(
+    response: S3Response,
+    request: &HeaderMap,
+    handler: &S3Handler,
+) -> S3Response {
+    if !request.contains_key("x-minio-source-proxy-request") {
+        return response;
+    }
+    let digest = blake3::hash(handler.cluster_state.view().deployment.as_bytes());
+    response.with_header_str("x-sarsen-server-id", &digest.to_hex())
+}
+
 /// Returns the precondition that creates the version which a request describes.
 pub(crate) fn new_version(
     handler: &S3Handler,
@@ -40,6 +54,7 @@ pub(crate) fn new_version(
         id: foreign.require_version()?,
         origin: foreign.origin,
         modified: foreign.require_modified()?,
+        replaces_later: foreign.replaces_later,
         etag: foreign
             .etag
             .map(|etag| sse::stored_etag(handler, object, sse_mode, etag)),

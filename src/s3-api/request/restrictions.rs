@@ -1,6 +1,6 @@
 //! Rejects authorized requests that a bucket's settings or the cluster's format level forbid.
 
-use auth::VerifiedSignature;
+use auth::{Identity, VerifiedSignature};
 use cluster_state::{CommandError, FormatLevel, State, Versioning};
 use s3_types::{
     BodyChecksum, ErrorCode, Extension, Feature, ObjectOwnership, Op, Owner, Request, S3Error,
@@ -22,6 +22,26 @@ pub(super) fn check(
     check_extension_signed(request, signature)?;
     check_format_level(state, request)?;
     check_foreign(state, request)
+}
+
+/// Rejects a change to a standby site, unless its primary sends it or root repairs a version.
+pub(super) fn check_writable(
+    state: &State,
+    caller: &Identity,
+    is_foreign: bool,
+) -> Result<(), S3Error> {
+    let is_primary = || {
+        caller
+            .access_key()
+            .and_then(|key| state.sites.primary_credential(key.as_str()))
+            .is_some()
+    };
+    if !state.is_standby() || matches!(caller, Identity::Root(_)) && (is_foreign || is_primary()) {
+        return Ok(());
+    }
+    let message = "This site is a read-only standby. Write to the primary site, or run `sarsen \
+                   standby promote`.";
+    Err(S3Error::new(ErrorCode::AccessDenied, message))
 }
 
 /// Rejects a foreign version that the bucket cannot hold, and ends a permission check.

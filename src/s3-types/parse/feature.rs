@@ -10,7 +10,7 @@ use crate::header_value::{length_header, non_empty_header};
 use crate::object_lock::{BUCKET_LOCK_ENABLED, LOCK_HEADERS};
 use crate::op::Op;
 use crate::parse::extension::{Extension, FORCE_DELETE_HEADER, ZIP_HEADER, misplaced_header};
-use crate::parse::foreign::{FOREIGN_HEADERS, VERSION_MTIME};
+use crate::parse::foreign::{FOREIGN_HEADERS, REPLACE_LATER, VERSION_MTIME};
 use crate::parse::{RequestHead, SIGNER_PARAMETERS, is_presigned};
 
 /// An unsupported feature that a request needs.
@@ -136,7 +136,7 @@ fn is_unsupported_header(head: &RequestHead<'_>, op: &Op, name: &str, value: &st
         "x-minio-force-create" => !value.eq_ignore_ascii_case("false"),
         // Only asks MinIO not to pass the request on to its own replication targets.
         "x-minio-source-proxy-request" => false,
-        VERSION_MTIME => true,
+        VERSION_MTIME | REPLACE_LATER => true,
         FORCE_DELETE_HEADER | ZIP_HEADER => false,
         _ if name.starts_with("x-amz-copy-source-if-") => is_upload,
         _ => name.starts_with("x-minio-") || name.starts_with("x-amz-rename-source"),

@@ -28,9 +28,11 @@ const LEGAL_HOLD_TIME: &str = "x-minio-source-replication-legalhold-timestamp";
 const ACTUAL_SIZE: &str = "x-minio-replication-actual-object-size";
 /// The modification time of a version to delete. MinIO's own header has the time of the request.
 pub(super) const VERSION_MTIME: &str = "x-sarsen-source-version-mtime";
+/// Lets a null version replace a later one.
+pub(super) const REPLACE_LATER: &str = "x-sarsen-source-replace-later";
 
 /// The headers that only a foreign request may have.
-pub(super) const FOREIGN_HEADERS: [&str; 11] = [
+pub(super) const FOREIGN_HEADERS: [&str; 12] = [
     REQUEST,
     STATUS,
     CHECK,
@@ -42,6 +44,7 @@ pub(super) const FOREIGN_HEADERS: [&str; 11] = [
     LEGAL_HOLD_TIME,
     ACTUAL_SIZE,
     VERSION_MTIME,
+    REPLACE_LATER,
 ];
 
 /// What a write states about the change that it copies from another deployment.
@@ -54,6 +57,8 @@ pub struct ForeignRequest {
     pub is_check: bool,
     /// Whether a `DeleteObject` creates a delete marker instead of removing a version.
     pub is_delete_marker: bool,
+    /// Whether a null version replaces the stored one even if that is later.
+    pub replaces_later: bool,
     /// The `versionId` parameter.
     pub version: Option<VersionId>,
     /// The modification time of the version.
@@ -119,6 +124,7 @@ impl ForeignRequest {
             },
             is_check: flag(headers, CHECK)?,
             is_delete_marker,
+            replaces_later: flag(headers, REPLACE_LATER)?,
             version: head.query.version()?,
             modified,
             etag: parse_header(headers, ETAG, "an MD5 or multipart ETag", |text| {

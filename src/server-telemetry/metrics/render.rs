@@ -85,6 +85,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             drives(page, snapshot);
             object_lock(page, snapshot);
             replication::write(page, &snapshot.replication, None);
+            replication::write_sites(page, &snapshot.sites);
             upload_memory(page, snapshot.upload_memory);
             for collector in metrics.console.collectors() {
                 page.collect(collector);

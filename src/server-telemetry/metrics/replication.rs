@@ -1,5 +1,6 @@
 //! The metrics of outgoing bucket replication. Each node reports the keys that it has leased.
 
+use admin_types::standby::SiteStatus;
 use prometheus::proto::MetricType::{self, COUNTER, GAUGE};
 use replication::TargetReport;
 
@@ -14,7 +15,7 @@ type Family = (
 );
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 14] = [
+const FAMILIES: [Family; 17] = [
     ("minio_bucket_replication_sent_count", COUNTER, "Changes replicated to the target.", |it| it.stats.replication_count),
     ("minio_bucket_replication_sent_bytes", COUNTER, "Bytes of the versions sent to the target.", |it| it.stats.completed_replication_size),
     ("minio_bucket_replication_total_failed_count", COUNTER, "Failed attempts.", |it| it.stats.failed.totals.count),
@@ -29,6 +30,9 @@ const FAMILIES: [Family; 14] = [
     ("sarsen_bucket_replication_overflow_total", COUNTER, "Changes that did not fit into the queue.", |it| it.stats.overflow_count),
     ("sarsen_bucket_replication_target_online", GAUGE, "1 if this node reaches the target.", |it| it.is_online.into()),
     ("sarsen_bucket_replication_scan_running", GAUGE, "1 while a scan looks for versions that the target lacks.", |it| it.is_scanning.into()),
+    ("sarsen_bucket_replication_failed_versions", GAUGE, "Versions that failed in the last scan; at least 1 if one has failed since.", |it| it.missed.versions),
+    ("sarsen_bucket_replication_missed_deletions", GAUGE, "1 if the target may have missed the deletion of a version.", |it| it.missed.deletions.into()),
+    ("sarsen_bucket_replication_skipped_versions", GAUGE, "Versions that the latest scan found no rule to send.", |it| it.skipped),
 ];
 
 /// Writes the metrics of the targets of one bucket, or of all.
@@ -46,6 +50,22 @@ pub(super) fn write(page: &mut Page, targets: &[TargetReport], bucket: Option<&s
             kind,
             help,
             targets.iter().filter(is_selected).map(to_sample),
+        );
+    }
+}
+
+/// Writes the metrics of a standby site. On its primary, only the Raft leader has them.
+pub(super) fn write_sites(page: &mut Page, status: &SiteStatus) {
+    if let Some(site) = status.standby.as_ref().or(status.primary.as_ref()) {
+        page.gauge(
+            "sarsen_standby_lag_seconds",
+            "Time since the point up to which the standby is complete.",
+            site.lag_seconds(status.now_ms),
+        );
+        page.gauge(
+            "sarsen_standby_exceptions",
+            "Buckets, settings and identities in which the standby differs.",
+            site.progress.exceptions.len() as u64,
         );
     }
 }

@@ -101,6 +101,8 @@ pub struct MetricsSnapshot {
     pub certificate_expiry_s: Option<u64>,
     /// This node's counters for each remote target.
     pub replication: Vec<replication::TargetReport>,
+    /// The primary or standby site.
+    pub sites: admin_types::standby::SiteStatus,
     /// Heal statistics.
     pub heal: HealSnapshot,
     /// What lifecycle rules have done on this node.

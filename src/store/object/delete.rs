@@ -211,11 +211,8 @@ impl ErasureSet {
         let (mut stored, all) = (ObjectMetadata::default(), DriveMask::all(self.len()));
         let is_expiry =
             delete.context.as_ref().map(|it| it.origin) == Some(ChangeOrigin::Lifecycle);
-        if is_expiry
-            && header.kind == RecordKind::DeleteMarker
-            && self.replicating_source(loc).is_some()
-        {
-            stored.receipts.push(Receipt::EXEMPT);
+        if is_expiry && header.kind == RecordKind::DeleteMarker && self.supports_queue() {
+            stored.receipts.push(Receipt::EXPIRY);
         }
         let payload = shardless_payload(self, &loc.record_key, header, &stored, all);
         self.commit_with_entries(guard, lease, payload, source)

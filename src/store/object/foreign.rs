@@ -14,6 +14,7 @@ use crate::commit::recovery::{WaitFor, recover_key_presuming};
 use crate::error::{Cause, Error};
 use crate::object::lock::Removal;
 use crate::protocol::foreign::{ForeignMetadata, ForeignVersion};
+use crate::protocol::heal::HealDepth;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::write::MetadataUpdate;
 use crate::record::location::KeyLocation;
@@ -135,7 +136,14 @@ impl ErasureSet {
             }
             // A lookup by `created_seq` needs this tombstone until it is collected, and would not
             // see the record that superseded it.
-            Some(tombstone) if tombstone.header.has_native_id() => Err(Error::VersionConflict),
+            Some(tombstone) if tombstone.header.has_native_id() => {
+                if tombstone.header.seq.epoch < lease.epoch {
+                    self.heal_queue.push(key, loc.slot, HealDepth::Records);
+                } else {
+                    self.counters.request_lease_renewal();
+                }
+                Err(Error::Unavailable(Cause::TombstoneNotCollected))
+            }
             // A local write would get the same ID, and supersede the version without a check.
             _ if self.leaseholder.may_issue_later(lease, foreign.id)? => {
                 Err(Error::VersionConflict)

@@ -77,7 +77,7 @@ convert_oneof!(Preconditions => pb::Preconditions, pb::preconditions::Kind {
     Foreign(version) => Foreign(version),
     ForeignRemoval(removal) => ForeignRemoval(removal),
 });
-convert_struct!(ForeignVersion => pb::ForeignVersion { id, origin, modified, etag });
+convert_struct!(ForeignVersion => pb::ForeignVersion { id, origin, modified, etag, replaces_later });
 convert_struct!(ForeignRemoval => pb::ForeignRemoval { origin, modified });
 convert_struct!(ForeignMetadata => pb::ForeignMetadata {
     origin, modified, values, bypass_governance,
@@ -174,7 +174,7 @@ convert_enum!(Cause => pb::Cause {
     StaleClusterState, ChangeNotConfirmed, NoSuchSet, KeyMigrated, MigrationInProgress,
     MigrationNeedsAllDrives, PoolNotConfigured, ShuttingDown, OutOfMemory, RandomSourceFailed,
     HashFailed, UnsupportedOperation, RecordTooNew, FormatLevelTooLow, ClockNotConfirmed,
-    QueueFull, QueueEntryTooLarge, QueueNotLoaded,
+    QueueFull, QueueEntryTooLarge, QueueNotLoaded, TombstoneNotCollected,
 });
 
 // Object metadata and its parts keep their stored encoding.

@@ -16,6 +16,9 @@ pub struct ForeignVersion {
     pub modified: NanoTimestamp,
     /// The ETag in its stored form. If `None`, the version keeps the ETag of its data.
     pub etag: Option<Etag>,
+    /// Whether a null version replaces the stored one even if that is later. The times of
+    /// concurrent writes to an unversioned key need not be in the order of their commits.
+    pub replaces_later: bool,
 }
 
 impl ForeignVersion {
@@ -32,6 +35,7 @@ impl ForeignVersion {
         let is_obsolete = match self.id {
             VersionId::Versioned(_) if !has_same_time => return Err(Error::VersionConflict),
             VersionId::Versioned(_) => true,
+            VersionId::Null if self.replaces_later => false,
             VersionId::Null => {
                 self.modified < existing.precise_modified()
                     || has_same_time && self.etag.is_none_or(|etag| etag == existing.etag)

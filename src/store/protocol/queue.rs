@@ -5,7 +5,7 @@ use std::future::ready;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use types::{BucketId, ObjectKey, RecordHeader, Timestamp};
+use types::{BucketId, Epoch, ObjectKey, RecordHeader, Slot, Timestamp};
 
 use crate::encoding::digest::md5_of;
 use crate::record::metadata::ObjectMetadata;
@@ -219,6 +219,17 @@ pub trait QueueConsumer: Send + Sync + 'static {
     fn handle_overflow(&self) -> BoxFuture<'_, bool> {
         Box::pin(ready(true))
     }
+}
+
+/// What one node has yet to deliver to some targets, at one instant.
+#[derive(Debug, Clone)]
+pub struct QueueProgress {
+    /// The slots whose entries the node has loaded, and the leases under which it has.
+    pub leases: Vec<(Slot, Epoch)>,
+    /// The number of pending entries.
+    pub pending: u64,
+    /// No pending entry or unreported overflow is older than this. `None` if there is none.
+    pub oldest: Option<Timestamp>,
 }
 
 /// The backlog of a target, and its counters since the process started.

@@ -30,8 +30,8 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// Marks a version that is sent to no target: a delete marker that a lifecycle rule added.
-    pub const EXEMPT: Self = Self::new(0, ReceiptState::Completed);
+    /// Marks a delete marker that a lifecycle rule added. It belongs to no target.
+    pub const EXPIRY: Self = Self::new(0, ReceiptState::Completed);
 
     /// Creates a receipt that has only a state.
     pub const fn new(target: u64, state: ReceiptState) -> Self {

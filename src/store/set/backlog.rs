@@ -12,6 +12,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use drive::{FormatLevel, QueueEntryId, RecordKey};
 use parking_lot::Mutex;
+use placement::Location;
 use tokio::sync::Notify;
 use types::{BucketId, Epoch, Slot};
 
@@ -87,6 +88,19 @@ impl BacklogState {
     /// Returns whether `epoch` is that of the slot's latest grant.
     pub(crate) fn is_current(&self, slot: Slot, epoch: Epoch) -> bool {
         self.slots.get(&slot).is_some_and(|it| it.epoch == epoch)
+    }
+
+    /// Returns the epoch of the slot's latest grant.
+    pub(crate) fn epoch_of(&self, slot: Slot) -> Option<Epoch> {
+        self.slots.get(&slot).map(|load| load.epoch)
+    }
+
+    /// Returns whether a key has more than `count` pending entries for a target.
+    pub(crate) fn has_more_than(&self, count: usize, target: TargetId, key: &Location) -> bool {
+        let key = (key.slot, key.key_hash());
+        self.targets
+            .get(&target)
+            .is_some_and(|it| it.entries_of(key).nth(count).is_some())
     }
 
     /// Returns whether the slot's entries in a set are known.

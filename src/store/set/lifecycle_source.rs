@@ -5,6 +5,7 @@ use std::sync::Arc;
 use lifecycle::{ActionKind, DayLength, Rules};
 use types::{BucketId, RecordHeader, VersionId};
 
+use crate::protocol::queue::TargetId;
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
@@ -33,12 +34,13 @@ pub trait LifecycleSource: Send + Sync + 'static {
     }
 
     /// Returns whether a version of a key may still be missing at a remote target. It then does not
-    /// expire.
+    /// expire. `is_queued` returns whether the key may have queue entries for a target.
     fn is_unreplicated(
         &self,
         _object: (BucketId, &str),
         _header: &RecordHeader,
         _metadata: &ObjectMetadata,
+        _is_queued: &dyn Fn(TargetId) -> bool,
     ) -> bool {
         false
     }

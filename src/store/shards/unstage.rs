@@ -59,7 +59,7 @@ impl<'a> UnstageGuard<'a> {
                 | Error::NoSuchKey
                 | Error::NoSuchUpload
                 | Error::ObjectLocked
-                | Error::Unavailable(Cause::QueueFull))
+                | Error::Unavailable(Cause::QueueFull | Cause::TombstoneNotCollected))
         );
         self.may_commit.store(!is_rejected, Ordering::Relaxed);
         result

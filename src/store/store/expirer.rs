@@ -9,7 +9,7 @@ use lifecycle::{ActionKind, Clock, DayLength, Rules};
 use types::{BucketId, ObjectKey, RecordHeader, SequenceNumber, Slot, VersionId};
 
 use crate::error::{Cause, Error};
-use crate::expiry::Evaluation;
+use crate::expiry::{Evaluation, has_late_successor};
 use crate::list::ListRequest;
 use crate::list::versions::list_histories;
 use crate::protocol::UNEXPECTED_MESSAGE;
@@ -235,7 +235,7 @@ impl<'a> Expirer<'a> {
             clock: scan.clock,
         };
         let (actions, needed_tags) = evaluation.without_tags(&key, &headers);
-        if actions.is_empty() && needed_tags.is_empty() {
+        if actions.is_empty() && needed_tags.is_empty() && !has_late_successor(&headers) {
             return Ok(None);
         }
         let key = ObjectKey::parse(&key)?;

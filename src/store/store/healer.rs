@@ -51,6 +51,13 @@ impl<'a> Healer<'a> {
         self.store.sets.iter().map(|set| set.heal_queue.len()).sum()
     }
 
+    /// Returns whether no drive is offline or rebuilding.
+    pub fn has_all_drives(self) -> bool {
+        let sets = self.store.pools.sets_in_use(&self.store.sets);
+        sets.iter()
+            .all(|set| set.offline_count() == 0 && !set.has_rebuilding_drive())
+    }
+
     /// Returns whether heal work is pending, a drive is offline or a slot is unverified, regardless
     /// of the result of the last heal scan.
     pub fn is_degraded(self) -> bool {

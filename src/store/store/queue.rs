@@ -8,11 +8,12 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join};
 use proto::Convert;
 use tokio::time::{Instant, sleep};
+use types::{BucketId, ObjectKey};
 
 use crate::error::{Cause, Error};
 use crate::protocol::codec::decode_response;
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse};
-use crate::protocol::queue::{QueueConsumer, QueueRules, TargetId, TargetStats};
+use crate::protocol::queue::{QueueConsumer, QueueProgress, QueueRules, TargetId, TargetStats};
 use crate::record::location::SlotMask;
 use crate::store::Store;
 
@@ -69,6 +70,22 @@ impl<'a> Queue<'a> {
     /// Returns this node's statistics of the targets that it has a consumer or entries for.
     pub fn stats(self) -> Vec<TargetStats> {
         self.store.queue.stats()
+    }
+
+    /// Returns how far this node has delivered the entries of `targets`.
+    pub fn progress(self, targets: &[TargetId]) -> QueueProgress {
+        self.store.queue.progress(targets)
+    }
+
+    /// Returns whether another entry of a key waits behind the one that is being delivered.
+    pub fn has_later_entry(self, target: TargetId, bucket: BucketId, key: &ObjectKey) -> bool {
+        let location = placement::locate(self.store.deployment, bucket, key);
+        self.store
+            .queue
+            .backlog
+            .state
+            .lock()
+            .has_more_than(1, target, &location)
     }
 
     /// Returns the statistics of all nodes that respond, summed by target.

@@ -1,8 +1,6 @@
 //! `--dry-run`: asks the server what lifecycle rules would change now.
 
 use admin_types::lifecycle::DryRunReport;
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::{Value, json};
 
 use super::document::rules_to_xml;
@@ -13,20 +11,13 @@ use crate::session::Session;
 /// Evaluates `rules` against the whole bucket, and prints the result.
 pub(super) async fn run(session: &Session, path: &str, rules: &[Value]) -> Result<(), Error> {
     let (client, remote) = session.resolve_bucket(path)?;
-    let (document, mut report) = (rules_to_xml(rules)?, DryRunReport::default());
-    loop {
-        let mut request = AdminRequest::new(&client, Method::POST, "lifecycle/dry-run")
-            .query("bucket", &remote.bucket)
-            .raw_body(document.clone().into_bytes());
-        if let Some(marker) = &report.next_marker {
-            request = request.query("marker", marker);
-        }
-        report.merge(request.read_json().await?);
-        if report.next_marker.is_none() {
-            let record = json!({ "target": path, "dryRun": report });
-            return session.output.print(record, format_report(&report));
-        }
-    }
+    let report = client
+        .dry_run_lifecycle(&remote.bucket, &rules_to_xml(rules)?)
+        .await?;
+    session.output.print(
+        json!({ "target": path, "dryRun": report }),
+        format_report(&report),
+    )
 }
 
 fn format_report(report: &DryRunReport) -> String {

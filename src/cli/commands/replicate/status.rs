@@ -63,6 +63,9 @@ pub(crate) struct BacklogArgs {
     /// With --full, include the versions that are replicated.
     #[arg(long, short, requires = "full")]
     verbose: bool,
+    /// Like --full, but also list the versions that the rules do not send, with the reason.
+    #[arg(long)]
+    skipped: bool,
     /// Only report the recent failures of this node.
     #[arg(long, short, value_name = "NODE", default_value = "all")]
     nodes: String,
@@ -147,6 +150,7 @@ fn format_target(target: &BucketTarget, stats: &TargetStats) -> String {
             "Errors:",
             format!("{minute} in last 1 minute; {hour} in last 1hr; {total} since uptime"),
         ),
+        ("Missed:", format_missed(target)),
         ("Last Error:", stats.last_error.clone()),
     ];
     let rows = rows.iter().filter(|(_, value)| !value.is_empty());
@@ -159,6 +163,16 @@ fn format_target(target: &BucketTarget, stats: &TargetStats) -> String {
         target.target_bucket,
         rows.join("\n")
     )
+}
+
+fn format_missed(target: &BucketTarget) -> String {
+    let count = target.failed_versions;
+    let versions =
+        (count > 0).then(|| format!("at least {count} versions (see `replicate backlog --full`)"));
+    let deletions = target
+        .missed_deletions
+        .then(|| "possibly deletions (see `replicate verify`)".to_owned());
+    Vec::from_iter(versions.into_iter().chain(deletions)).join("; ")
 }
 
 impl ResyncCommand {
@@ -213,8 +227,13 @@ impl ResyncCommand {
 
 fn format_resync(target: &ResyncTarget) -> String {
     let amount = |count, bytes| format!("{count} versions ({})", format_size(bytes));
+    let skipped = match target.skipped_count {
+        0 => "0 versions".to_owned(),
+        count => format!("{count} versions (see `replicate backlog --skipped`)"),
+    };
     format!(
-        "{}\n  Status:      {}\n  Examined:    {} versions\n  Replicated:  {}\n  Failed:      {}",
+        "{}\n  Status:      {}\n  Examined:    {} versions\n  Replicated:  {}\n  Failed:      {}\n  \
+         Skipped:     {skipped}",
         target.arn,
         target.resync_status,
         target.scanned_count,
@@ -229,18 +248,20 @@ fn format_resync(target: &ResyncTarget) -> String {
 impl BacklogArgs {
     pub(super) async fn run(self, session: &Session) -> Result<(), Error> {
         let source = Source::resolve(session, &self.path)?;
-        let request = match self.full {
+        let is_full = self.full || self.skipped;
+        let request = match is_full {
             false => source
                 .admin(Method::GET, "replication/mrf")
                 .query("node", &self.nodes),
             true => (source.admin(Method::POST, "replication/diff"))
                 .query("prefix", &source.prefix)
                 .query("arn", self.arn.as_deref().unwrap_or_default())
+                .query("skipped", &self.skipped.to_string())
                 .query("verbose", &self.verbose.to_string()),
         };
         let mut lines = request.stream_json().await?;
         while let Some(record) = lines.next().await? {
-            let line = if self.full {
+            let line = if is_full {
                 let entry: DiffEntry = parse_document("replication/diff", &record)?;
                 if !entry.error.is_empty() {
                     return Err(Error::Usage(format!(
@@ -250,7 +271,9 @@ impl BacklogArgs {
                 }
                 let kind = if entry.is_delete_marker { "DEL" } else { "PUT" };
                 let (time, status, id) = (entry.last_modified, entry.r_status, entry.version_id);
-                format!("{time} {status:<9} {id} {kind} {}", entry.object)
+                let reasons = entry.targets.values().filter(|it| !it.reason.is_empty());
+                let reasons = String::from_iter(reasons.map(|it| format!(" ({})", it.reason)));
+                format!("{time} {status:<9} {id} {kind} {}{reasons}", entry.object)
             } else {
                 let failure: RecentFailure = parse_document("replication/mrf", &record)?;
                 if !failure.object.starts_with(&source.prefix) {

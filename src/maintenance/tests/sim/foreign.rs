@@ -91,6 +91,7 @@ fn source_versions(history: &History, key: usize, rng: &mut Rng) -> Vec<Source> 
         Source {
             key,
             version: ForeignVersion {
+                replaces_later: false,
                 id,
                 origin: ForeignOrigin::Replica,
                 modified: NanoTimestamp::from(now()).add_nanos(offset),

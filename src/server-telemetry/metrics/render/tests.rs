@@ -86,6 +86,7 @@ fn test_snapshot() -> MetricsSnapshot {
         auth_delayed: 0,
         events: crate::metrics::EventSnapshot::default(),
         replication: Vec::new(),
+        sites: Default::default(),
         lifecycle: store::LifecycleStats::default(),
         queue: Vec::new(),
         heal: HealSnapshot {

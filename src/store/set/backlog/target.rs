@@ -210,12 +210,26 @@ impl TargetBacklog {
         }
     }
 
-    /// Returns the oldest entry of a key.
-    fn first_entry(&self, key: KeyId) -> Option<(&QueueEntryId, &PendingEntry)> {
-        let mut from = self
+    /// Returns the entries of a key, oldest first.
+    pub(crate) fn entries_of(
+        &self,
+        key: KeyId,
+    ) -> impl Iterator<Item = (&QueueEntryId, &PendingEntry)> {
+        let from = self
             .entries
             .range(QueueEntryId::first_of_key(key.0, key.1)..);
-        from.next().filter(|(id, _)| key_of(id) == key)
+        from.take_while(move |(id, _)| key_of(id) == key)
+    }
+
+    /// Returns the time of the oldest entry or overflow marker, or an earlier one.
+    pub(crate) fn oldest_change(&self) -> Option<Timestamp> {
+        let markers = self.markers.keys().map(|id| id.queued_at);
+        markers.chain(self.snapshot().oldest).min()
+    }
+
+    /// Returns the oldest entry of a key.
+    fn first_entry(&self, key: KeyId) -> Option<(&QueueEntryId, &PendingEntry)> {
+        self.entries_of(key).next()
     }
 
     /// Drops the scheduled keys without entries, if lease changes or purges have left many.

@@ -29,6 +29,7 @@ fn start(fixture: &Fixture) -> Arc<Store> {
 /// Returns a version of day 5. Higher numbers are a nanosecond newer, but have lower IDs.
 fn version(number: u8) -> ForeignVersion {
     ForeignVersion {
+        replaces_later: false,
         id: VersionId::Versioned(SequenceNumber::from_bytes([200 - number; 16])),
         origin: ForeignOrigin::Replica,
         modified: NanoTimestamp::from(day(5)).add_nanos(number.into()),
@@ -264,8 +265,9 @@ async fn deployments_issue_different_ids_and_accept_their_own_back() {
         .unwrap();
     assert_eq!(
         import(&store, "k", own, b"own").await,
-        Err(Error::VersionConflict)
+        Err(Error::Unavailable(store::Cause::TombstoneNotCollected))
     );
+    assert!(store.counters().take_renewal_request());
     // A new lease lets the scan collect the tombstone.
     quiesce().await;
     grant(&store, 2);

@@ -1,0 +1,205 @@
+//! Forms and ends a pair of a primary and a standby site.
+
+use std::collections::BTreeSet;
+
+use admin_types::replication::TargetCredentials;
+use admin_types::standby::{
+    AddStandbyRequest, FollowRequest, ProgressReceipt, SiteProgress, SiteStatus,
+};
+use auth::Action;
+use cluster_state::{Command, Credential, PrimarySite, SiteChange, StandbySite, State};
+use http::Method;
+use s3_types::{ErrorCode, S3Error};
+
+use crate::buckets::remote_targets::parse_server;
+use crate::context::AdminContext;
+use crate::request::invalid_argument;
+use crate::response::{AdminResponse, json_response};
+
+/// The lag from which `admin info` warns, in seconds.
+const LAG_WARNING_SECS: u64 = 900;
+
+/// A request below `standby/`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum StandbyOp {
+    Status,
+    Add,
+    Remove,
+    Retry,
+    Follow,
+    Progress,
+    Promote,
+}
+
+impl StandbyOp {
+    pub(crate) fn parse(method: &Method, path: &str) -> Option<Self> {
+        Some(match (method.as_str(), path) {
+            ("GET", "standby/status") => Self::Status,
+            ("PUT", "standby/add") => Self::Add,
+            ("PUT", "standby/remove") => Self::Remove,
+            ("PUT", "standby/retry") => Self::Retry,
+            ("PUT", "standby/follow") => Self::Follow,
+            ("PUT", "standby/progress") => Self::Progress,
+            ("PUT", "standby/promote") => Self::Promote,
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn required_actions(self) -> &'static [Action] {
+        match self {
+            Self::Status => &[Action::ServerInfo],
+            _ => &[Action::ConfigUpdate],
+        }
+    }
+
+    /// Returns whether only the root credential may send the request. A standby receives root's
+    /// access keys, and a primary gets root's rights.
+    pub(crate) fn needs_root(self) -> bool {
+        matches!(self, Self::Add | Self::Follow)
+    }
+
+    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let change = match self {
+            Self::Follow => return follow(ctx).await,
+            Self::Progress => return record_progress(ctx).await,
+            Self::Status => None,
+            Self::Add => Some(new_standby(ctx).await?),
+            Self::Remove => Some(SiteChange::RemoveStandby),
+            Self::Retry => Some(SiteChange::RetryFailed {
+                now_ms: ctx.now.as_millis(),
+            }),
+            Self::Promote => Some(SiteChange::Promote),
+        };
+        if let Some(change) = change {
+            ctx.propose(Command::Sites(change)).await?;
+        }
+        json_response(&ctx.deployment.replicator().site_status().await)
+    }
+}
+
+async fn new_standby(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
+    let request: AddStandbyRequest = ctx.decrypt_json_body().await?;
+    if ctx.state.is_standby() {
+        return Err(invalid_argument(
+            "A standby cannot have a standby. Promote it first.",
+        ));
+    }
+    let config = parse_server(&request.target)?;
+    Ok(SiteChange::SetStandby(Box::new(StandbySite {
+        id: getrandom::u64().map_err(|_| ErrorCode::InternalError)?,
+        deployment: ctx.deployment.replicator().check_standby(&config).await?,
+        config,
+        since_ms: ctx.now.as_millis(),
+        was_equal: request.is_equal,
+        generation: ctx.state.generation,
+        deleted_buckets: BTreeSet::new(),
+    })))
+}
+
+/// Returns why a deployment must not become the standby of the one in `request`.
+fn follow_obstacle(state: &State, request: &FollowRequest) -> Option<&'static str> {
+    let identities = &state.identities;
+    let is_empty = state.buckets.is_empty()
+        && identities.users.is_empty()
+        && identities.service_accounts.is_empty();
+    match (&state.sites.primary, &state.sites.standby) {
+        _ if request.deployment == state.deployment => {
+            Some("A deployment cannot be its own standby.")
+        }
+        (Some(primary), _) if primary.deployment == request.deployment => None,
+        (Some(_), _) => Some("This site is the standby of another deployment. Promote it first."),
+        (_, Some(standby)) if standby.deployment != request.deployment => {
+            Some("This site has a standby of its own. Check the order of the arguments.")
+        }
+        _ if is_empty || request.force => None,
+        _ => Some(
+            "This site has buckets or users. As a standby it becomes read-only, and its users and \
+             bucket settings are replaced. Check the order of the arguments, then add --force.",
+        ),
+    }
+}
+
+async fn follow(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let request: FollowRequest = ctx.json_body()?;
+    if let Some(obstacle) = follow_obstacle(&ctx.state, &request) {
+        return Err(invalid_argument(obstacle));
+    }
+    let Credential {
+        access_key,
+        secret_key,
+    } = match &ctx.state.sites.primary {
+        Some(primary) => primary.credential.clone(),
+        None => {
+            let random = || getrandom::u64().map_err(|_| ErrorCode::InternalError);
+            let credential = Credential {
+                access_key: format!("primary-site-{:016x}", random()?),
+                secret_key: format!("{:016x}{:016x}{:016x}", random()?, random()?, random()?),
+            };
+            let site = PrimarySite {
+                deployment: request.deployment,
+                url: request.url,
+                credential: credential.clone(),
+                since_ms: ctx.now.as_millis(),
+                complete_ms: None,
+                exceptions: Vec::new(),
+            };
+            ctx.propose(Command::Sites(SiteChange::SetPrimary(Box::new(site))))
+                .await?;
+            credential
+        }
+    };
+    ctx.encrypted_json_response(&TargetCredentials {
+        access_key,
+        secret_key,
+        session_token: String::new(),
+    })
+    .await
+}
+
+/// Stores the primary's report, unless the body is `null`.
+async fn record_progress(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let primary = ctx
+        .state
+        .sites
+        .primary
+        .as_ref()
+        .filter(|_| ctx.is_primary_site());
+    let mut stored = primary.ok_or(ErrorCode::AccessDenied)?.complete_ms;
+    if let Some(SiteProgress {
+        complete_ms,
+        exceptions,
+        ..
+    }) = ctx.json_body()?
+    {
+        ctx.propose(Command::Sites(SiteChange::ReportProgress {
+            complete_ms,
+            exceptions,
+        }))
+        .await?;
+        stored = stored.max(complete_ms);
+    }
+    json_response(&ProgressReceipt {
+        complete_ms: stored,
+        root_user: ctx.root_access_key().to_owned(),
+    })
+}
+
+/// Returns the lines for `admin info`.
+pub(crate) fn warnings(status: &SiteStatus) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Some(primary) = &status.primary {
+        warnings.push(format!(
+            "This site is a read-only standby of {}.",
+            primary.url
+        ));
+    }
+    let mut sites = status.primary.iter().chain(&status.standby);
+    if sites.any(|it| {
+        it.lag_seconds(status.now_ms) > LAG_WARNING_SECS
+            || !it.progress.exceptions.is_empty()
+            || !it.progress.error.is_empty()
+    }) {
+        warnings.push("The standby site is not current. Run `sarsen standby status`.".to_owned());
+    }
+    warnings
+}

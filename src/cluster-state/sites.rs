@@ -1,0 +1,230 @@
+//! The deployment's role in a pair of a primary and a standby site (decision 0077).
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::buckets::Bucket;
+use crate::command_error::CommandError;
+use crate::credential::Credential;
+use crate::replication::{RemoteTarget, TargetConfig};
+use crate::state::State;
+
+/// The other site of a pair. Both fields are set only while the sites switch roles.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sites {
+    /// The site that this deployment keeps current.
+    pub standby: Option<StandbySite>,
+    /// The site that keeps this deployment current. Clients cannot write while it is set.
+    pub primary: Option<PrimarySite>,
+}
+
+/// What a primary stores about its standby.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandbySite {
+    /// A random number. The IDs of the buckets' remote targets derive from it, so that the receipts
+    /// of an earlier standby do not count.
+    pub id: u64,
+    /// The standby's deployment ID.
+    pub deployment: String,
+    /// How to reach it. The bucket is empty.
+    pub config: TargetConfig,
+    /// When it was added, in Unix milliseconds.
+    pub since_ms: u64,
+    /// Whether its buckets were known to have no other versions than those of this site.
+    pub was_equal: bool,
+    /// The generation of the cluster state in which an operator last confirmed the standby. A
+    /// restored state is outdated, and must not replace the standby's users and settings.
+    pub generation: u16,
+    /// The buckets that clients have deleted here, and that the standby may still have.
+    pub deleted_buckets: BTreeSet<String>,
+}
+
+/// What a standby stores about its primary.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PrimarySite {
+    /// The primary's deployment ID.
+    pub deployment: String,
+    /// The primary's URL. Informational only.
+    pub url: String,
+    /// The credential that the primary signs with. It has the rights of root until the promotion.
+    pub credential: Credential,
+    /// When this deployment became a standby, in Unix milliseconds.
+    pub since_ms: u64,
+    /// The time up to which it has every change of the primary, in Unix milliseconds.
+    pub complete_ms: Option<u64>,
+    /// What it lacks nevertheless, according to the primary's latest report.
+    pub exceptions: Vec<String>,
+}
+
+/// A bucket that the standby is ready to receive.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreparedBucket {
+    /// The bucket's name.
+    pub name: String,
+    /// Its ID on the primary.
+    pub id: u64,
+    /// Whether the standby's bucket has versions already.
+    pub has_versions: bool,
+}
+
+/// A change to the [`Sites`]. Times are the proposer's, in Unix milliseconds.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SiteChange {
+    /// Adds or replaces the standby. If its credential is unchanged, only its settings change.
+    SetStandby(Box<StandbySite>),
+    /// Stops updating the standby.
+    RemoveStandby,
+    /// Starts replicating a bucket to the standby.
+    AttachBucket {
+        /// See [`StandbySite::id`].
+        standby: u64,
+        /// The bucket.
+        bucket: PreparedBucket,
+        /// The current time.
+        now_ms: u64,
+    },
+    /// Records that the standby no longer has this deleted bucket.
+    ConfirmDeletion(String),
+    /// Scans the buckets in which the standby has missed changes.
+    RetryFailed {
+        /// The current time.
+        now_ms: u64,
+    },
+    /// Makes this deployment a standby, unless it is one.
+    SetPrimary(Box<PrimarySite>),
+    /// Records a report of the primary.
+    ReportProgress {
+        /// See [`PrimarySite::complete_ms`]. It never decreases.
+        complete_ms: Option<u64>,
+        /// See [`PrimarySite::exceptions`].
+        exceptions: Vec<String>,
+    },
+    /// Lets clients write again, and revokes the primary's credential.
+    Promote,
+}
+
+impl Sites {
+    pub(crate) fn is_initial(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns the primary's credential, if it has this access key.
+    pub fn primary_credential(&self, access_key: &str) -> Option<&Credential> {
+        let credential = &self.primary.as_ref()?.credential;
+        (credential.access_key == access_key).then_some(credential)
+    }
+}
+
+impl Bucket {
+    /// Returns the remote target that stands for the standby site, once the bucket is attached.
+    pub fn standby_target(&self) -> Option<&RemoteTarget> {
+        self.replication.as_ref()?.standby.as_ref()
+    }
+}
+
+impl State {
+    /// Returns whether this deployment is a standby site.
+    pub fn is_standby(&self) -> bool {
+        self.sites.primary.is_some()
+    }
+
+    pub(crate) fn apply_site_change(&mut self, change: &SiteChange) -> Result<(), CommandError> {
+        match change {
+            SiteChange::SetStandby(_) | SiteChange::SetPrimary(_) if self.is_standby() => {
+                return Err(CommandError::Conflict);
+            }
+            SiteChange::SetStandby(site) => self.set_standby(site),
+            SiteChange::RemoveStandby => self.replace_standby(None),
+            SiteChange::AttachBucket {
+                standby,
+                bucket,
+                now_ms,
+            } => {
+                self.attach_bucket(*standby, bucket, *now_ms)?;
+            }
+            SiteChange::ConfirmDeletion(name) => {
+                let site = self.sites.standby.as_mut().ok_or(CommandError::Conflict)?;
+                site.deleted_buckets.remove(name);
+            }
+            SiteChange::RetryFailed { now_ms } => self.update_standby_targets(|mut target| {
+                target.retry_failed(*now_ms);
+                Some(target)
+            }),
+            SiteChange::SetPrimary(site) => self.sites.primary = Some((**site).clone()),
+            SiteChange::ReportProgress {
+                complete_ms,
+                exceptions,
+            } => {
+                let site = self.sites.primary.as_mut().ok_or(CommandError::Conflict)?;
+                site.complete_ms = site.complete_ms.max(*complete_ms);
+                site.exceptions.clone_from(exceptions);
+            }
+            SiteChange::Promote => self.sites.primary = None,
+        }
+        Ok(())
+    }
+
+    fn set_standby(&mut self, new: &StandbySite) {
+        let is_same = |old: &&mut StandbySite| {
+            (&old.config.credential, old.generation) == (&new.config.credential, new.generation)
+        };
+        let Some(old) = self.sites.standby.as_mut().filter(is_same) else {
+            return self.replace_standby(Some(new.clone()));
+        };
+        old.config = new.config.clone();
+        self.update_standby_targets(|mut target| {
+            target.config = new.config_for(&target.config.bucket);
+            Some(target)
+        });
+    }
+
+    fn replace_standby(&mut self, site: Option<StandbySite>) {
+        self.sites.standby = site;
+        self.update_standby_targets(|_| None);
+    }
+
+    fn update_standby_targets(&mut self, update: impl Fn(RemoteTarget) -> Option<RemoteTarget>) {
+        self.buckets.update_all(|bucket| {
+            bucket.update_replication(|it| it.standby = it.standby.take().and_then(&update));
+        });
+    }
+
+    fn attach_bucket(
+        &mut self,
+        standby: u64,
+        prepared: &PreparedBucket,
+        now_ms: u64,
+    ) -> Result<(), CommandError> {
+        let name = &prepared.name;
+        let site = self.sites.standby.as_mut();
+        let site = site.filter(|it| it.id == standby && !it.deleted_buckets.contains(name));
+        let site = site.ok_or(CommandError::Conflict)?;
+        match self.buckets.get(name) {
+            Some(bucket) if bucket.standby_target().is_some() => return Ok(()),
+            Some(bucket) if bucket.id().as_u64() == prepared.id => {}
+            _ if prepared.has_versions => return Ok(()),
+            _ => {
+                site.deleted_buckets.insert(name.clone());
+                return Ok(());
+            }
+        }
+        // ID 0 marks the delete markers of lifecycle rules.
+        let id = (site.id ^ prepared.id).max(1);
+        let mut target = RemoteTarget::for_standby(id, site.config_for(name), now_ms);
+        target.since_ms = site.since_ms;
+        target.missed.deletions = prepared.has_versions && !site.was_equal;
+        self.update_bucket(name, |bucket| {
+            bucket.update_replication(|it| it.standby = Some(target));
+        })
+    }
+}
+
+impl StandbySite {
+    fn config_for(&self, bucket: &str) -> TargetConfig {
+        TargetConfig {
+            bucket: bucket.to_owned(),
+            ..self.config.clone()
+        }
+    }
+}

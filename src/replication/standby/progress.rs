@@ -1,0 +1,76 @@
+//! Determines the time up to which a standby is complete. This module is pure.
+
+use std::collections::BTreeSet;
+
+use admin_types::standby::SiteProgress;
+use cluster_state::State;
+use serde::{Deserialize, Serialize};
+
+/// What one node has yet to send to the standby.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StandbyQueue {
+    /// The slots whose entries the node has loaded, with the epochs of their leases.
+    pub(crate) leases: Vec<(u16, u64)>,
+    pub(crate) pending: u64,
+    /// The time of its oldest undelivered change, in Unix milliseconds.
+    pub(crate) oldest_ms: Option<u64>,
+    /// The cause of a recent failure.
+    pub(crate) error: String,
+}
+
+/// Combines the nodes' queues with the scans of the buckets.
+///
+/// The settings were read after `started_ms`, then the queues, and `state` last. A change that was
+/// acknowledged before that time and is not delivered is therefore in a queue, or has left a scan or
+/// a missed change in `state`. `is_excluded` selects the buckets that are not copied.
+pub(crate) fn assess(
+    started_ms: u64,
+    queues: &[StandbyQueue],
+    state: &State,
+    is_excluded: impl Fn(&str) -> bool,
+) -> SiteProgress {
+    let mut progress = SiteProgress::default();
+    let mut complete_ms = started_ms;
+    for queue in queues.iter().filter(|it| it.oldest_ms.is_some()) {
+        complete_ms = complete_ms.min(queue.oldest_ms.unwrap_or(0));
+        progress.queued += queue.pending;
+        if progress.error.is_empty() {
+            progress.error.clone_from(&queue.error);
+        }
+    }
+    let loaded: BTreeSet<_> = queues.iter().flat_map(|it| &it.leases).collect();
+    let mut leases = (0..).zip(state.leases.iter().map(|it| it.epoch().as_u64()));
+    if state.leases.is_empty() || !leases.all(|lease| loaded.contains(&lease)) {
+        complete_ms = 0;
+        progress.error = "some nodes have not reported their queues".to_owned();
+    }
+    for (name, bucket) in state.buckets.iter().filter(|(name, _)| !is_excluded(name)) {
+        let target = bucket.standby_target();
+        if target.is_none_or(|it| it.is_catching_up()) {
+            complete_ms = complete_ms.min(bucket.created_ms);
+            progress.scanning_buckets += 1;
+            progress.scanned += target
+                .and_then(|it| it.running_scan())
+                .map_or(0, |it| it.scanned);
+        }
+        let missed = target.map(|it| it.missed).unwrap_or_default();
+        if missed.versions > 0 {
+            progress.exceptions.push(format!(
+                "bucket {name}: at least {} versions failed; `replicate backlog --full` lists them",
+                missed.versions
+            ));
+        }
+        if missed.deletions {
+            progress.exceptions.push(format!(
+                "bucket {name}: the standby may have versions that the primary lacks; `replicate \
+                 verify` lists them"
+            ));
+        }
+    }
+    let since_ms = state.sites.standby.as_ref().map(|site| site.since_ms);
+    progress.complete_ms = since_ms
+        .filter(|it| *it <= complete_ms)
+        .map(|_| complete_ms);
+    progress
+}
