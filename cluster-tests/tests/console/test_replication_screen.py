@@ -6,7 +6,7 @@ from playwright.sync_api import expect
 from harness import PASSWORD, USER, Server, assert_error
 from harness.browser import run_shell
 from harness.object_lock import put_version
-from harness.replication import wait_equal, wait_idle
+from harness.replication import Sites, wait_equal, wait_idle
 from harness.s3 import versioned_bucket
 
 
@@ -51,3 +51,19 @@ def test_rule_is_added_resynced_and_removed(server, target, console):
     assert_error("ReplicationConfigurationNotFoundError", s3.get_bucket_replication, Bucket=bucket)
     run_shell(server, command.replace("SECRET_KEY", PASSWORD))
     assert s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]["Rules"][0]["ID"] == "offsite"
+
+
+def test_standby_shows_its_completeness_and_is_promoted(server, target, console):
+    sites, bucket = Sites(a=server, b=target), server.bucket()
+    console.goto("/settings/standby")
+    console.expect_text("No standby site")
+    sites.add_standby("a", "b")
+    console.expect_text("This site is the primary")
+    sites("standby", "switch", "--force", "--report-seconds=1", "a", "b")
+    console.expect_text("This site is a read-only standby")
+    console.expect_text("ago)")
+    console.audit("settings-standby")
+    console.click("Promote")
+    console.page.get_by_role("dialog").get_by_role("textbox").fill("promote")
+    console.submit("Promote site")
+    server.client().put_object(Bucket=bucket, Key="k")

@@ -31,6 +31,8 @@ export interface Target {
   targetbucket: string;
   bandwidthlimit: number;
   isOnline: boolean;
+  failedVersions: number;
+  missedDeletions: boolean;
   plainS3: boolean;
 }
 
@@ -48,6 +50,7 @@ export interface Scan {
   arn: string;
   resyncStatus: string;
   scannedCount: number;
+  skippedCount: number;
   replicationCount: number;
   failedReplicationCount: number;
 }

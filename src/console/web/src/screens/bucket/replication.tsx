@@ -170,6 +170,14 @@ function TargetCard(props: { bucket: string; target: Target; stats?: TargetStats
         )
       }
     >
+      {(target.failedVersions > 0 || target.missedDeletions) && (
+        <Notice tone="warning" title="The target has missed changes">
+          {target.failedVersions > 0 &&
+            `Failed versions: at least ${formatCount(target.failedVersions)}. `}
+          {target.missedDeletions && "It may keep deleted versions. "}
+          <code>sarsen replicate verify</code> lists the differences.
+        </Notice>
+      )}
       {stats?.lastError && (
         <Notice tone="warning" title="Latest error">
           {stats.lastError}
@@ -199,7 +207,8 @@ function TargetCard(props: { bucket: string; target: Target; stats?: TargetStats
             "Latest scan",
             scan &&
               `${scan.resyncStatus}: ${formatCount(scan.scannedCount)} examined, ` +
-                `${formatCount(scan.replicationCount)} replicated, ${formatCount(scan.failedReplicationCount)} failed`,
+                `${formatCount(scan.replicationCount)} replicated, ${formatCount(scan.failedReplicationCount)} failed, ` +
+                `${formatCount(scan.skippedCount)} skipped`,
           ],
         ]}
       />

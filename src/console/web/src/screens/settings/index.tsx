@@ -7,6 +7,7 @@ import { MasterKeys } from "./master-keys";
 import { Migration } from "./migration";
 import { Notifications } from "./notifications";
 import { Security } from "./security";
+import { Standby } from "./standby";
 import { Targets } from "./targets";
 
 const TABS: Tab[] = [
@@ -16,6 +17,7 @@ const TABS: Tab[] = [
   { id: "keys", label: "Master keys", view: MasterKeys, action: "kms:Status" },
   { id: "security", label: "Security", view: Security, action: "admin:ConfigUpdate" },
   { id: "export", label: "Export and import", view: Archives },
+  { id: "standby", label: "Standby site", view: Standby, action: "admin:ServerInfo" },
   { id: "migrate", label: "Migration", view: Migration, action: "admin:ServerInfo" },
   { id: "history", label: "History", view: History, action: "admin:ConfigUpdate" },
 ];
