@@ -3,6 +3,7 @@
 import datetime
 import hashlib
 import json
+import uuid
 
 from harness import PASSWORD, SECRET, USER, assert_equal, body
 from harness.cli import Client
@@ -72,6 +73,13 @@ def put_multipart(s3, bucket, key, sizes=(PART + 1, 7), step=1, **options):
     upload = create_upload(s3, bucket, key, **options)
     parts = {step * index: body(index, size) for index, size in enumerate(sizes, 1)}
     return complete_upload(s3, bucket, key, upload, upload_parts(s3, bucket, key, upload, parts, **checksum))
+
+
+def put_foreign(minio, bucket, key, data, **source):
+    """Writes a version as replication does, so that its time and ETag can be chosen."""
+    headers = {f"x-minio-source-{name}": value for name, value in {"replication-request": "true", **source}.items()}
+    status, _, text = minio.signed_request("PUT", f"/{bucket}/{key}", data, headers, f"versionId={uuid.uuid4()}")
+    assert_equal(status, 200, text)
 
 
 def set_versioning(s3, bucket, status):

@@ -30,6 +30,21 @@ def site_client(server, program=None):
     return client
 
 
+class Sites(Client):
+    """A command-line client with an alias for each of the given servers."""
+
+    def __init__(self, **servers):
+        super().__init__(next(iter(servers.values())), "sarsen")
+        self.variables |= {f"MC_HOST_{name}": remote_url(server) for name, server in servers.items()}
+
+    def add_standby(self, *arguments):
+        self("standby", "add", "--report-seconds=1", *arguments)
+
+    def wait_complete(self, alias):
+        code, output, stderr = self.run("standby", "status", "--quiet", "--wait", "--timeout=100s", alias)
+        assert code == 0, output.decode() + stderr
+
+
 def add_rule(source, bucket, target, target_bucket, *flags, program=None):
     remote = remote_url(target, target_bucket)
     site_client(source, program)("replicate", "add", f"site/{bucket}", "--remote-bucket", remote, *flags)

@@ -1,5 +1,6 @@
 """`sarsen migrate` from one Sarsen to another. `tests/migration` has MinIO as the source."""
 
+import json
 import re
 
 from harness import PASSWORD, SECRET, USER, Server, assert_equal, assert_error
@@ -26,6 +27,7 @@ def test_migration_copies_everything_and_keeps_the_targets_own_data():
         assert_equal(summary["bytesCopied"], forecast["bytesToCopy"])
         lifecycle = new.client().get_bucket_lifecycle_configuration
         assert_error("NoSuchLifecycleConfiguration", lifecycle, Bucket="history")
+        migration.assert_fails("swapped", "migrate", "--overwrite", "--force", "new", "old")
 
         code, output, log = migration.run("--debug", "migrate", "old", "new")
         assert_equal(code, 0, output)
@@ -35,7 +37,6 @@ def test_migration_copies_everything_and_keeps_the_targets_own_data():
 
         migration.variables["MC_HOST_same"] = f"http://{USER}:{PASSWORD}@localhost:{new.port}"
         migration.assert_fails("the same deployment", "migrate", "--overwrite", "same", "new")
-        migration.assert_fails("swapped", "migrate", "--overwrite", "--force", "new", "old")
         assert_found(migration.migrate("--bucket", "typo", code=1)[1], "no bucket `typo`")
 
         check_later_pass(migration)
@@ -70,3 +71,29 @@ def test_migration_neither_grants_nor_expires_more_than_the_source():
         for _ in range(2):
             assert_found(migration.migrate("--merge", code=1)[1], "user revoked", "record of earlier passes")
         assert "revoked" not in migration("admin", "user", "list", "new")
+
+
+def test_source_gets_no_control_of_a_target_with_other_users():
+    with Server(1) as old, Server(1) as new:
+        migration, bucket = Migration(old, new), new.bucket()
+        everything = {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::*"]}
+        (migration.home / "all.json").write_text(json.dumps({"Version": "2012-10-17", "Statement": [everything]}))
+        for command in (
+            "mb old/data",
+            "admin policy create old readonly all.json",
+            f"admin user svcacct add old {USER} --access-key root-key --secret-key {SECRET}",
+            f"admin user add old boss {SECRET}",
+            "admin policy attach old consoleAdmin --user boss",
+            f"admin user add new reader {SECRET}",
+            "admin policy attach new readonly --user reader",
+        ):
+            migration(*command.split())
+        for flag in "--check", "--merge":
+            _, findings = migration.migrate(flag, "--bucket=data", code=1)
+            for subject in "access key root-key", "policy readonly", "policies of user boss":
+                assert_found(findings, subject, "--trust-admins")
+        migration.migrate("--skip-identities")
+        for user, code in ("root-key", "InvalidAccessKeyId"), ("boss", "AccessDenied"), ("reader", "AccessDenied"):
+            assert_error(code, new.client(SECRET, user).put_object, Bucket=bucket, Key="k")
+        migration.migrate("--trust-admins")
+        new.client(SECRET, "root-key").put_object(Bucket=bucket, Key="k")

@@ -4,7 +4,6 @@ import contextlib
 import hashlib
 import json
 import os
-import uuid
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import MIB, SECRET, Server, assert_equal, assert_error, body, wait_until
@@ -15,6 +14,7 @@ from harness.migration import (
     assert_same,
     list_versions,
     populate,
+    put_foreign,
     put_multipart,
     set_versioning,
 )
@@ -45,13 +45,6 @@ def stored_files(minio):
     paths = [path for path in minio.drives[0].rglob("*") if system not in path.parents]
     paths += [*system.glob("config/iam/**/*"), *system.glob("buckets/*/.metadata.bin/**/*")]
     return {str(path): hashlib.sha256(path.read_bytes()).digest() for path in paths if path.is_file()}
-
-
-def put_foreign(minio, bucket, key, data, **source):
-    """Writes a version as replication does, so that its time and ETag can be chosen."""
-    headers = {f"x-minio-source-{name}": value for name, value in {"replication-request": "true", **source}.items()}
-    status, _, text = minio.signed_request("PUT", f"/{bucket}/{key}", data, headers, f"versionId={uuid.uuid4()}")
-    assert_equal(status, 200, text)
 
 
 def fill_bulk(minio):
@@ -93,13 +86,13 @@ def test_interrupted_migration_ends_with_equal_listings_bytes_and_credentials():
         interrupt(migration, lambda it: it["bytesCopied"] > MIB, "--limit-download", "2MiB")
         wait_until("a multipart upload was interrupted", lambda: has_uploads(new))
         interrupt(migration, lambda it: it["versionsCopied"] > 100, "--limit-download", "6MiB")
+        migration.assert_fails("swapped", "migrate", "--overwrite", "new", "old")
         summary, findings = migration.migrate("--verify-bytes")
         assert 0 < summary["versionsCopied"] < forecast["versionsToCopy"] - 100, summary
         assert_equal(findings, [])
         assert_same(stored_files(old), files)
         check_result(migration)
         assert_equal(new.client().head_object(Bucket="bulk", Key="reduced")["StorageClass"], "REDUCED_REDUNDANCY")
-        migration.assert_fails("not a Sarsen deployment", "migrate", "--overwrite", "new", "old")
 
 
 def has_uploads(server):

@@ -299,7 +299,8 @@ def test_replicas_survive_a_disabled_rule_a_forced_removal_and_their_own_retenti
     mc("replicate", "update", f"site/{bucket}", "--id=a", "--state=disable")
     target.start()
     wait_idle(source, bucket)
-    assert list_keys(remote, replica) == ["extended", "k"]
+    assert [key for key, *_ in listing(remote, replica)[0]] == ["extended", "k"]
+    assert list_keys(remote, replica) == ["k"]
 
 
 def test_new_address_gets_every_version_and_s3_permissions_cannot_widen_a_rule(source, target, sites):

@@ -1,0 +1,190 @@
+"""A standby site: its set-up, what it reports, failover and failback."""
+
+import contextlib
+import itertools
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from botocore.exceptions import ClientError
+
+from harness import PASSWORD, SECRET, Server, assert_equal, assert_error, wait_until
+from harness.cluster.lab import Lab
+from harness.encryption import connect, new_tls_server, sse_c_params
+from harness.metrics import MetricsPage
+from harness.migration import Migration, assert_same, inventory, populate
+from harness.proxy import FaultyProxy
+from harness.replication import Sites, remote_url
+from harness.s3 import list_keys
+from harness.scenarios.migration import bucket_names, read_as
+
+
+@pytest.fixture
+def pair():
+    variables = {"SARSEN_REPLICATION_QUEUE_LIMIT": "20", "SARSEN_PROMETHEUS_AUTH_TYPE": "public"}
+    with Server(1, variables=variables) as primary, Server(1, variables=variables) as standby:
+        yield primary, standby, Sites(a=primary, b=standby)
+
+
+def test_standby_follows_data_settings_and_users_until_it_is_promoted(pair):
+    primary, standby, sites = pair
+    populate(Migration(primary, standby))
+    sites.assert_fails("Name the site with the data first", "standby", "add", "--force", "b", "a")
+    sites.assert_fails("cannot be used", "standby", "add", "a", "b", "--address", "http://127.0.0.1:1")
+    sites.assert_fails("has no standby, and is none", "standby", "status", "b")
+    sites.add_standby("a", "b")
+    sites.wait_complete("b")
+    assert_same(inventory(standby), inventory(primary))
+    for user in "alice", "bob", "alice-key", "root-key":
+        assert_equal(read_as(standby, user), b"text", user)
+    for s3 in standby.client(), standby.client(SECRET, "alice"):
+        assert_error("AccessDenied", s3.put_object, Bucket="plain", Key="k")
+        assert_error("AccessDenied", s3.delete_objects, Bucket="plain", Delete={"Objects": [{"Key": "sse"}]})
+        assert_error("AccessDenied", s3.delete_bucket, Bucket="empty")
+    sites.variables["MC_HOST_alice"] = remote_url(standby, user="alice", secret=SECRET)
+    sites.assert_fails("AccessDenied", "standby", "promote", "alice")
+
+    standby.kill()
+    primary.client(SECRET, "alice").delete_bucket_replication(Bucket="plain")
+    for command in (
+        "admin user remove a bob",
+        "admin kms key create a tenant",
+        "rb --force a/history",
+        "mb a/history",
+        "pipe a/history/reborn --enc-kms a/history=tenant",
+        "pipe a/plain/sse",
+        "rm a/plain/sse",
+        "pipe a/plain/added",
+        "quota set a/plain --size 1",
+        "anonymous set none a/empty",
+    ):
+        sites(*command.split(), stdin=b"data")
+    standby.start()
+    sites.wait_complete("b")
+    assert_same(inventory(standby), inventory(primary))
+    assert_error("InvalidAccessKeyId", read_as, standby, "bob")
+    assert_equal(standby.raw_request("GET", "/empty")[0], 403)
+    assert "Differences: 0" in sites("replicate", "verify", "--verify-bytes", "a")
+
+    sites("standby", "promote", "b")
+    standby.client(SECRET, "alice").put_object(Bucket="empty", Key="after-promotion")
+    sites("rm", "a/plain/described")
+    sites("admin", "user", "remove", "a", "alice")
+    wait_until("the primary notices", lambda: "was promoted" in sites("standby", "status", "a"))
+    sites.assert_fails("was promoted", "standby", "add", "--force", "a", "b")
+    assert_equal(read_as(standby, "alice"), b"text")
+
+
+def complete_ms(sites):
+    return sites.records("standby", "status", "b")[0]["primary"]["completeMs"]
+
+
+def test_completeness_waits_for_queued_and_overflowed_changes(pair):
+    primary, standby, sites = pair
+    s3, bucket = primary.client(), primary.bucket()
+    s3.put_object(Bucket=bucket, Key="deleted")
+    with FaultyProxy(standby) as proxy:
+        sites.add_standby("a", "b", "--address", proxy.endpoint)
+        sites.wait_complete("b")
+        proxy.choose_fault = lambda method: 200 if method == "DELETE" else None
+        s3.delete_object(Bucket=bucket, Key="deleted")
+        deleted_ms = time.time() * 1000
+        wait_until(
+            "the lag grows", lambda: MetricsPage(standby, "v2/metrics/node").total("sarsen_standby_lag_seconds") > 3
+        )
+        assert complete_ms(sites) < deleted_ms
+
+        proxy.choose_fault = lambda _: 503
+        for number in range(30):
+            s3.put_object(Bucket=bucket, Key=f"k{number}")
+        proxy.recover()
+        code, output, _ = sites.run("standby", "status", "--wait", "b")
+        assert code == 1 and b"may have versions that the primary lacks" in output, output
+        assert_same(inventory(standby), inventory(primary))
+        sites("standby", "retry", "a")
+        sites.wait_complete("b")
+
+
+def test_standby_names_the_bucket_of_a_version_that_cannot_be_sent():
+    with new_tls_server() as primary, Server(1, variables={"SARSEN_ROOT_USER": "other-root"}) as standby:
+        s3, sites = connect(primary), Sites(a=primary)
+        sites.variables |= {
+            "MC_INSECURE": "on",
+            "MC_HOST_a": remote_url(primary).replace("http:", "https:"),
+            "MC_HOST_b": remote_url(standby, user="other-root", secret=PASSWORD),
+        }
+        bucket = primary.bucket(s3)
+        sites("admin", "accesskey", "create", "a", "--access-key", "root-key", "--secret-key", SECRET)
+        sites.add_standby("a", "b")
+        sites.wait_complete("b")
+        standby.client(SECRET, "root-key").head_bucket(Bucket=bucket)
+        s3.put_object(Bucket=bucket, Key="customer", **sse_c_params(bytes(32)))
+        code, output, _ = sites.run("standby", "status", "--wait", "b")
+        assert code == 1 and f"bucket {bucket}: at least 1 versions failed".encode() in output, output
+        assert "customer" in sites("replicate", "backlog", "--full", f"a/{bucket}")
+        sites.assert_fails("needs --force", "standby", "switch", "a", "b")
+
+
+@contextlib.contextmanager
+def writing(server, bucket, prefix):
+    """Writes until a write fails. Yields the times of the acknowledgements by key, in milliseconds."""
+    acknowledged, stop, s3 = {}, threading.Event(), server.client(SECRET, "alice")
+
+    def write(worker):
+        for number in itertools.takewhile(lambda _: not stop.wait(0.1), itertools.count()):
+            # Concurrent overwrites need not commit in the order of their times.
+            s3.put_object(Bucket=bucket, Key="hot", Body=f"{worker} {number}" * 10_000 ** (worker % 2))
+            s3.put_object(Bucket=bucket, Key=(key := f"{prefix}/{worker}-{number}"))
+            acknowledged[key] = time.time() * 1000
+
+    with ThreadPoolExecutor() as threads:
+        threads.map(write, range(3))
+        try:
+            yield acknowledged
+        finally:
+            stop.set()
+
+
+@pytest.mark.slow
+def test_drill_with_a_destroyed_primary_ends_with_equal_histories():
+    with Lab(3, 2) as first, Lab(3, 2) as second, Lab(3, 2) as third:
+        leader = first.start().leader()
+        primary, standby, rebuilt = first.others(leader)[0], second.start().nodes[0], third.nodes[0]
+        sites = Sites(a=primary, b=standby, c=rebuilt)
+        populate(Migration(primary, standby))
+        sites.add_standby("a", "b")
+        # The rounds and the scans continue on the next leader.
+        leader.kill()
+        sites.wait_complete("b")
+        leader.start()
+        before = inventory(primary)
+        with writing(primary, "empty", "before") as acknowledged:
+            wait_until(
+                "some writes are covered",
+                lambda: sum(it < complete_ms(sites) for it in list(acknowledged.values())[30:31]),
+                120,
+            )
+            first.kill()
+        complete = complete_ms(sites)
+        sites("standby", "promote", "b")
+        assert {key for key, ms in acknowledged.items() if ms < complete} <= set(list_keys(standby.s3, "empty"))
+        served = inventory(standby)
+        assert_same({name: served[name] for name in before} | {"empty": []}, before)
+        assert_equal(read_as(standby, "alice-key"), b"text")
+        standby.client(SECRET, "alice").create_bucket(Bucket="during-outage")
+
+        third.start()
+        sites.add_standby("b", "c")
+        sites.wait_complete("c")
+        with writing(standby, "during-outage", "during") as acknowledged:
+            sites("standby", "switch", "b", "c", "--report-seconds=1")
+        assert acknowledged and set(acknowledged) <= set(list_keys(rebuilt.s3, "during-outage"))
+        assert_same(inventory(rebuilt), inventory(standby))
+        with pytest.raises(ClientError, match="read-only standby"):
+            standby.s3.put_object(Bucket="plain", Key="late")
+        rebuilt.client(SECRET, "alice").put_object(Bucket="during-outage", Key="hot", Body=b"after the failback")
+        sites("rm", "--recursive", "--force", "--versions", "c/history/doc")
+        sites.wait_complete("b")
+        assert "Differences: 0" in sites("replicate", "verify", "--verify-bytes", "c")
+        assert_equal(bucket_names(standby), bucket_names(rebuilt))
