@@ -125,6 +125,15 @@ groups:
     for: 90m
     labels: {severity: warning}
     annotations: {summary: "Changes to {{ $labels.bucket }} keep failing to replicate"}
+  - alert: SarsenReplicationIncomplete
+    expr: max by (bucket, targetArn) (sarsen_bucket_replication_failed_versions + sarsen_bucket_replication_missed_deletions) > 0
+    labels: {severity: warning}
+    annotations: {summary: "A target of {{ $labels.bucket }} has missed changes"}
+  - alert: SarsenStandbyBehind
+    expr: sarsen_standby_lag_seconds > 900 or sarsen_standby_exceptions > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations: {summary: "The standby site is not current"}
   - alert: SarsenRolloutHalted
     expr: sarsen_cluster_rollout_state{state="halted"} == 1
     labels: {severity: warning}
