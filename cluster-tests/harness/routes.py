@@ -152,7 +152,7 @@ ADMIN = [
     ("GET", "standby/status", "", "ServerInfo"),
     ("PUT", "standby/add", "", "root ConfigUpdate"),
     ("PUT", "standby/follow", "", "root ConfigUpdate"),
-    ("PUT", "standby/progress", "", "root ConfigUpdate"),
+    ("PUT", "standby/progress", "", "primary ConfigUpdate"),
     ("PUT", "standby/promote", "", "ConfigUpdate"),
     ("PUT", "standby/remove", "", "ConfigUpdate"),
     ("PUT", "standby/retry", "", "ConfigUpdate"),

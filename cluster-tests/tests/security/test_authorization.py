@@ -147,6 +147,7 @@ def test_every_admin_route_requires_its_action(server):
             "root": {"root"},
             "any": {"root", "full", "key", "session", "one", "powerless", "others"},
             "link": set(),
+            "primary": set(),
         }[kind]
         assert_equal(
             identities.allowed_identities(method, f"/minio/admin/v3/{path}", query, {}),
