@@ -265,7 +265,7 @@ impl Link {
         let mut version = describe(source.found, &plaintext, class)?;
         // On a standby, a version must neither get the default retention nor cause events.
         version.is_replica = !self.is_standby;
-        let defaults = self.remote.upload_defaults().await?;
+        let defaults = self.remote.bucket_defaults().await?;
         let retention = &mut version.attributes.lock.retention;
         if retention.is_none() && version.changed.retention.is_none() {
             let default = defaults

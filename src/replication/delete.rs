@@ -111,7 +111,9 @@ impl Link {
             self.remote_key(key),
             identify(id.to_owned(), deletion.modified_ns),
         );
-        replica.is_replica = !self.is_standby;
+        // MinIO would delete a replica despite its lock.
+        replica.is_replica =
+            !self.is_standby && !self.remote.bucket_defaults().await?.is_locked_minio;
         // The target may have a null version of its own, and MinIO does not compare the times.
         if id == NULL_VERSION
             && !self.is_standby
@@ -169,6 +171,7 @@ impl Link {
             let mut update = ForeignVersion {
                 attributes: stored.attributes,
                 etag: stored.etag,
+                is_replica: !self.is_standby,
                 ..replica.clone()
             };
             (update.changed.legal_hold, update.changed.retention) =

@@ -18,7 +18,7 @@ use types::{DefaultRetention, ObjectLockConfig};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for all requests of a check.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the [`UploadDefaults`] are used.
+/// How long the [`BucketDefaults`] are used.
 const DEFAULTS_TTL: Duration = Duration::from_secs(60);
 /// Maximum size of a bucket setting, in bytes.
 const DOCUMENT_LEN_MAX: usize = 1 << 20;
@@ -34,15 +34,17 @@ pub(crate) struct Remote {
     pub(crate) bucket: String,
     is_plain_s3: bool,
     kind: OnceCell<ServerKind>,
-    defaults: Mutex<Option<(Instant, UploadDefaults)>>,
+    defaults: Mutex<Option<(Instant, BucketDefaults)>>,
 }
 
-/// What a target's settings add to an upload.
+/// What a target's settings require of a request.
 #[derive(Clone, Copy)]
-pub(crate) struct UploadDefaults {
+pub(crate) struct BucketDefaults {
     pub(crate) supports_encryption: bool,
     /// The default retention of a bucket on MinIO, which does not apply it to replicas itself.
     pub(crate) retention: Option<DefaultRetention>,
+    /// Whether the bucket is on MinIO and may have object lock.
+    pub(crate) is_locked_minio: bool,
 }
 
 /// The result of a health check.
@@ -239,10 +241,11 @@ impl Remote {
         Ok((child_text(&config, "ObjectLockEnabled") == "Enabled").then(parse))
     }
 
-    pub(crate) async fn upload_defaults(&self) -> Result<UploadDefaults, Error> {
-        let mut defaults = UploadDefaults {
+    pub(crate) async fn bucket_defaults(&self) -> Result<BucketDefaults, Error> {
+        let mut defaults = BucketDefaults {
             supports_encryption: true,
             retention: None,
+            is_locked_minio: false,
         };
         if !self.is_plain_s3 && self.kind().await? == ServerKind::Sarsen {
             return Ok(defaults);
@@ -253,10 +256,12 @@ impl Remote {
         }
         defaults.supports_encryption = self.client.probe_encryption(&self.bucket).await?;
         if !self.is_plain_s3 {
-            defaults.retention = match self.fetch_object_lock().await {
-                Err(error) if error.code() == "AccessDenied" => None,
-                config => config?.and_then(|it| it.default_retention),
+            let config = match self.fetch_object_lock().await {
+                Err(error) if error.code() == "AccessDenied" => Some(ObjectLockConfig::default()),
+                config => config?,
             };
+            defaults.retention = config.and_then(|it| it.default_retention);
+            defaults.is_locked_minio = config.is_some();
         }
         *known = Some((Instant::now(), defaults));
         Ok(defaults)

@@ -2,7 +2,7 @@
 
 use http::{HeaderMap, HeaderValue, Method};
 use s3_types::{TagSet, TagTarget, parse_http_date};
-use types::{NanoTimestamp, RetentionMode, Timestamp};
+use types::{NanoTimestamp, ObjectLock, RetentionMode, Timestamp};
 
 use crate::client::S3Client;
 use crate::error::Error;
@@ -117,6 +117,16 @@ impl RemoteKey<'_> {
             return self.update_metadata(version).await;
         }
         let mut stored = self.describe(Some(&version.id)).await?.attributes;
+        let is_hidden =
+            stored.lock == ObjectLock::default() && self.hides_lock(&version.id).await?;
+        if is_hidden && (stored.tags == version.attributes.tags || stored.encryption.is_some()) {
+            let mut update = version.clone();
+            update
+                .changed
+                .tags
+                .take_if(|_| stored.tags == version.attributes.tags);
+            return self.put_attributes(&version.id, &update, None, now).await;
+        }
         // MinIO's protocol would rewrite an encrypted version, without its encryption or its ETag.
         if stored.encryption.is_some() {
             return self
@@ -130,11 +140,11 @@ impl RemoteKey<'_> {
             ..version.clone()
         };
         let changeable = |it: &VersionAttributes| {
-            (
-                it.tags.clone(),
+            let lock = (
                 it.lock.legal_hold == Some(true),
                 it.lock.retention.filter(|it| it.until > now),
-            )
+            );
+            (it.tags.clone(), (!is_hidden).then_some(lock))
         };
         let ChangeTimes {
             tags,
@@ -157,6 +167,18 @@ impl RemoteKey<'_> {
             stored = self.describe(Some(&version.id)).await?.attributes;
         }
         Ok(())
+    }
+
+    /// Returns whether the credential may not read locks, as with MinIO's policy for a target.
+    async fn hides_lock(self, id: &str) -> Result<bool, Error> {
+        match self
+            .client
+            .send(&self.request(Method::GET, Some(id)).query("retention", ""))
+            .await
+        {
+            Err(error) if error.is_retryable() => Err(error),
+            result => Ok(result.is_err_and(|error| error.status() == Some(403))),
+        }
     }
 
     /// Sends the tags, retention and legal hold that have changed, with S3's ordinary operations.

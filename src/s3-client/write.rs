@@ -139,7 +139,8 @@ impl RemoteKey<'_> {
     }
 
     /// Deletes a version or delete marker, if it exists. Sarsen keeps a version whose modification
-    /// time differs from that of `version`, unless that is 0.
+    /// time differs from that of `version`, unless that is 0. MinIO enforces Object Lock only if
+    /// `version` is no replica.
     ///
     /// # Errors
     ///

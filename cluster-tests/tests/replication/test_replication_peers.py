@@ -7,18 +7,21 @@ import time
 
 import pytest
 
-from harness import MIB, PASSWORD, START_SECONDS, USER, Server, body, free_port, wait_until
+from harness import MIB, PASSWORD, SECRET, START_SECONDS, USER, Server, body, free_port, wait_until
+from harness.foreign import replication_user
 from harness.minio import NEEDS_MINIO, Minio, find_program
 from harness.multipart import complete_upload, create_upload, upload_parts
-from harness.object_lock import locked_bucket, put_version
+from harness.object_lock import in_days, lock_params, locked_bucket, put_version
 from harness.replication import (
     add_rule,
     change_samples,
+    describe,
     listing,
     remote_url,
     set_hold,
     set_tags,
     site_client,
+    status_of,
     totals,
     wait_equal,
     wait_for_status,
@@ -149,6 +152,25 @@ def test_key_with_a_leading_slash_does_not_replace_another_on_minio(server, mini
     s3.delete_object(**version)
     wait_idle(server, bucket)
     assert remote.get_object(Bucket=replica, Key="doc")["Body"].read() == b"doc"
+
+
+def test_tags_and_locks_reach_minio_with_its_documented_policy(server):
+    with Minio() as minio:
+        (s3, bucket), (remote, replica) = [(site.client(), locked_bucket(site)) for site in (server, minio)]
+        url = remote_url(minio, replica, replication_user(minio), SECRET)
+        site_client(server)("replicate", "add", f"site/{bucket}", "--remote-bucket", url)
+        version = put_version(s3, bucket, Tagging="a=b", **lock_params("GOVERNANCE"))
+        for change in (
+            lambda: set_hold(s3, version, "ON"),
+            lambda: set_tags(s3, version, c="d"),
+            lambda: s3.put_object_retention(**version, Retention={"Mode": "GOVERNANCE", "RetainUntilDate": in_days(9)}),
+            lambda: set_hold(s3, version, "OFF"),
+        ):
+            wait_idle(server, bucket)
+            change()
+            wait_until("the change has arrived", lambda: status_of(s3, version) == "COMPLETED")
+            (ours,), (theirs,) = describe(s3, bucket)[2].values(), describe(remote, replica)[2].values()
+            assert theirs == ours | {"ServerSideEncryption": None}
 
 
 def arn_of(server, bucket):

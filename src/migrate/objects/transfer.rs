@@ -351,7 +351,14 @@ impl KeyPair<'_> {
     /// Removes a version from the target, unless it is locked or replaced.
     pub(super) async fn delete(self, copy: &ListedVersion) -> Result<(), Error> {
         self.target
-            .delete_version(&self.identity(copy), false)
+            .delete_version(
+                &ForeignVersion {
+                    is_replica: self.copier.writes_replicas
+                        && self.copier.target_kind == ServerKind::Sarsen,
+                    ..identity(copy)
+                },
+                false,
+            )
             .await
     }
 

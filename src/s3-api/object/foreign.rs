@@ -216,8 +216,20 @@ pub(crate) async fn delete(
             modified: foreign.modified.map(NanoTimestamp::to_timestamp),
         }),
     };
-    let deleted = match delete_one(handler, req, &op.bucket, &op.key, version, conditions).await {
-        Err(error) if error.code == ErrorCode::PreconditionFailed => store::DeleteOutput {
+    let result = delete_one(handler, req, &op.bucket, &op.key, version, conditions).await;
+    let is_repeated = match result.as_ref().map_err(|error| error.code) {
+        // MinIO repeats a delete marker with another time.
+        Err(ErrorCode::VersionConflict) => {
+            let found = handler
+                .store
+                .find(req.bucket(&op.bucket)?.id(), &op.key, version)
+                .await;
+            matches!(found, Err(store::Error::DeleteMarker { .. }))
+        }
+        code => matches!(code, Err(ErrorCode::PreconditionFailed)),
+    };
+    let deleted = match result {
+        _ if is_repeated => store::DeleteOutput {
             version,
             marker: true,
         },
