@@ -94,6 +94,7 @@ S3 = [
 # - `root`: for root only.
 # - `any`: for every authenticated caller, even if a policy denies the action.
 # - `link`: only for the credential of a share link.
+# - `primary`: only for the credential that a standby has issued to its primary.
 ADMIN = [
     ("PUT", "add-user", "accessKey=somebody", "CreateUser"),
     ("DELETE", "remove-user", "accessKey=nobody", "DeleteUser"),
@@ -151,6 +152,7 @@ ADMIN = [
     ("GET", "node-ca/status", "", "ServerInfo"),
     ("GET", "standby/status", "", "ServerInfo"),
     ("PUT", "standby/add", "", "root ConfigUpdate"),
+    ("PUT", "standby/discard", "", "root ConfigUpdate"),
     ("PUT", "standby/follow", "", "root ConfigUpdate"),
     ("PUT", "standby/progress", "", "primary ConfigUpdate"),
     ("PUT", "standby/promote", "", "ConfigUpdate"),

@@ -181,6 +181,7 @@ impl AdminContext {
 
     /// Commits a command and waits until every live node has applied it.
     pub(crate) async fn propose(&self, command: Command) -> Result<(), S3Error> {
+        crate::cluster::standby::check_writable(&command, self)?;
         let principal = self.requester.principal(&self.state);
         let result = self.cluster_state.propose_as(principal, command).await;
         result.map(drop).map_err(|error| map_propose_error(&error))

@@ -264,7 +264,7 @@ impl Command {
     ///
     /// The match is exhaustive on purpose: a wrapper that is not opened here would let its content
     /// escape the per-user limits. A new bucket setting also belongs in `configured_bucket`.
-    pub(crate) fn innermost(&self) -> &Self {
+    pub fn innermost(&self) -> &Self {
         match self {
             Self::Deduplicated { command, .. }
             | Self::Limited { command, .. }
@@ -303,7 +303,7 @@ impl Command {
     }
 
     /// Returns the name of the bucket that this command creates or configures.
-    pub(crate) fn configured_bucket(&self) -> Option<&str> {
+    pub fn configured_bucket(&self) -> Option<&str> {
         match self {
             Self::CreateBucket { name, .. }
             | Self::CreateBucketWithLock { name, .. }

@@ -84,6 +84,8 @@ pub enum SiteChange {
         /// The current time.
         now_ms: u64,
     },
+    /// Records an operator's request to delete a bucket that only the standby has.
+    DiscardBucket(String),
     /// Records that the standby no longer has this deleted bucket.
     ConfirmDeletion(String),
     /// Scans the buckets in which the standby has missed changes.
@@ -129,6 +131,16 @@ impl State {
         self.sites.primary.is_some()
     }
 
+    /// Returns whether the standby's bucket with this name is no copy of one of this site's.
+    pub fn can_discard_on_standby(&self, name: &str) -> bool {
+        self.sites.standby.is_some()
+            && self
+                .buckets
+                .get(name)
+                .and_then(Bucket::standby_target)
+                .is_none()
+    }
+
     pub(crate) fn apply_site_change(&mut self, change: &SiteChange) -> Result<(), CommandError> {
         match change {
             SiteChange::SetStandby(_) | SiteChange::SetPrimary(_) if self.is_standby() => {
@@ -142,6 +154,16 @@ impl State {
                 now_ms,
             } => {
                 self.attach_bucket(*standby, bucket, *now_ms)?;
+            }
+            SiteChange::DiscardBucket(name) => {
+                let is_allowed = self.can_discard_on_standby(name);
+                let site = self
+                    .sites
+                    .standby
+                    .as_mut()
+                    .filter(|_| is_allowed)
+                    .ok_or(CommandError::Conflict)?;
+                site.deleted_buckets.insert(name.clone());
             }
             SiteChange::ConfirmDeletion(name) => {
                 let site = self.sites.standby.as_mut().ok_or(CommandError::Conflict)?;

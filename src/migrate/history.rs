@@ -39,6 +39,8 @@ pub(crate) struct History {
     pub(crate) shared_ms: Option<u64>,
     /// Whether the bucket is still being copied in the other direction.
     pub(crate) is_reversed: bool,
+    /// When a move first suspended the source. A later write there may have found the bucket empty.
+    pub(crate) moved_ms: Option<u64>,
     /// Whether the source received the bucket by a move.
     was_moved: bool,
     /// The documents of the settings that a move has suspended on the source, by name.
@@ -70,6 +72,12 @@ impl History {
         }
     }
 
+    /// Returns whether a version on the source was written after a move had started to empty it.
+    pub(crate) fn follows_move(&self, version: &ListedVersion) -> bool {
+        self.moved_ms
+            .is_some_and(|moved_ms| version.modified.as_millis() > moved_ms)
+    }
+
     /// Returns whether a version on the target was on the source too.
     pub(crate) fn is_shared(&self, version: &ListedVersion) -> bool {
         version.is_imported || Some(version.modified.as_millis()) <= self.shared_ms
@@ -90,6 +98,8 @@ pub(crate) enum Condition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Hold {
     Merge,
+    /// For users and settings, once any bucket was moved.
+    InUse,
     Sealed(Seal),
     Degraded,
     NewDrives,
@@ -101,6 +111,7 @@ impl Hold {
     /// Returns the cause and the remedy.
     pub(crate) fn explain(self) -> &'static str {
         match self {
+            Self::InUse => "clients of a moved bucket may depend on it. Remove it by hand",
             Self::Merge => "--merge removes nothing",
             Self::Sealed(Seal::Moved) => "the bucket was moved",
             Self::Sealed(Seal::Partial) => {

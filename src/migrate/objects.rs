@@ -43,7 +43,7 @@ pub(crate) struct Tally {
     /// The number of versions to copy or update.
     pub(crate) writes: u64,
     /// The number of versions that were deleted from the source since they were copied.
-    removals: u64,
+    pub(crate) removals: u64,
     /// The number of versions that the copy has set out to remove.
     removed: u64,
     /// Why it removes no more.

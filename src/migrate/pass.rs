@@ -11,7 +11,7 @@ use s3_client::{AdminRequest, Error, S3Client, ServerKind, array_items, now, str
 use types::BucketName;
 
 use crate::context::{Context, Mode, Options, OwnData};
-use crate::history::{Condition, Seal, source_hold};
+use crate::history::{Condition, Hold, Seal, source_hold};
 use crate::objects::Bucket;
 use crate::report::{FindingKind, Phase, Reporter};
 use crate::settings::{Settings, Stage, resume_source, suspend_source};
@@ -71,6 +71,8 @@ struct Pass {
     buckets: Vec<Arc<Bucket>>,
     /// Whether the target has buckets that no pass has written.
     has_own_buckets: bool,
+    /// Whether an earlier pass has moved a bucket.
+    has_moved: bool,
     /// When the pass started, in Unix milliseconds.
     started_ms: u64,
 }
@@ -80,6 +82,7 @@ impl Pass {
     async fn scan(context: Arc<Context>, mut state: State) -> Result<Self, Error> {
         let (options, started_ms, had_record) =
             (&context.options, now().as_millis(), !state.is_empty());
+        let has_moved = state.has_moved();
         let existing = context.list_buckets(&context.target).await?;
         let names = select_buckets(&context, &mut state, &existing).await?;
         let settings =
@@ -118,6 +121,7 @@ impl Pass {
             settings,
             buckets,
             has_own_buckets,
+            has_moved,
             started_ms,
         };
         pass.walk(Phase::Scan, |_| true).await?;
@@ -131,7 +135,9 @@ impl Pass {
 
     async fn withhold_harmful_settings(&mut self) -> Result<(), Error> {
         let options = &self.context.options;
-        self.settings.hold = source_hold(options, self.context.source_condition().await?);
+        let in_use = (self.has_moved && !options.confirms_removals()).then_some(Hold::InUse);
+        self.settings.hold =
+            source_hold(options, self.context.source_condition().await?).or(in_use);
         self.settings
             .withhold_unsafe_grants(&self.context, &self.state);
         let is_shared = self.has_own_buckets && options.own_data == OwnData::Keep;
@@ -189,6 +195,20 @@ impl Pass {
                 "other clients have written to `{}`, so nothing was changed. Add --merge to keep \
                  their data, or --overwrite to delete it",
                 context.target.name()
+            )));
+        }
+        // Its record may have been lost after a move.
+        let is_unknown = |it: &&Arc<Bucket>| !it.is_owned && it.tally.lock().removals > 0;
+        if let Some(bucket) = self
+            .buckets
+            .iter()
+            .find(is_unknown)
+            .filter(|_| !options.is_forced)
+        {
+            return Err(Error::Config(format!(
+                "no earlier pass over `{}` is on record, so --overwrite could delete the only copy of \
+                 its objects. Preview it with --check, then add --force",
+                bucket.name
             )));
         }
         for bucket in self.buckets.iter().filter(|bucket| !has_own_data(bucket)) {
@@ -350,6 +370,16 @@ async fn select_buckets(
     if let Some(name) = context.options.buckets.difference(&names).next() {
         let source = context.source.name();
         return Err(Error::Config(format!("`{source}` has no bucket `{name}`")));
+    }
+    if names.is_empty()
+        && !existing.is_empty()
+        && state.is_empty()
+        && context.options.own_data != OwnData::Keep
+    {
+        let source = context.source.name();
+        return Err(Error::Config(format!(
+            "`{source}` has no buckets, but the target has, so the arguments seem to be swapped"
+        )));
     }
     names.retain(|name| {
         let error = BucketName::parse(name).err();

@@ -124,7 +124,8 @@ impl Reporter {
         self.count(|it| (it.phase, it.listed) = (phase, 0));
     }
 
-    pub(crate) fn report(&self, kind: FindingKind, subject: impl Display, message: impl Display) {
+    /// Reports a finding that is not about an object.
+    pub fn report(&self, kind: FindingKind, subject: impl Display, message: impl Display) {
         self.report_finding(&Finding {
             kind,
             subject: subject.to_string(),

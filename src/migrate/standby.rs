@@ -127,6 +127,15 @@ impl SettingsCopier {
         })
     }
 
+    /// Returns the names of the standby's buckets.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the standby does not respond.
+    pub async fn list_buckets(&self) -> Result<BTreeSet<String>, Error> {
+        self.context.list_buckets(&self.context.target).await
+    }
+
     /// Returns whether the standby has versions in a bucket.
     ///
     /// # Errors

@@ -16,7 +16,7 @@ use crate::history::History;
 use crate::report::FindingKind;
 
 /// The bucket on the target that has one record per source, named after its deployment ID.
-pub const STATE_BUCKET: &str = "sarsen-migration";
+pub const STATE_BUCKET: &str = admin_types::buckets::MIGRATION_BUCKET;
 
 /// The stored JSON document. It is encrypted with the secret key of the target's alias, so that
 /// users with access to all buckets can neither read nor forge it.
@@ -212,6 +212,13 @@ impl State {
 
     pub(crate) fn history_mut(&mut self, bucket: &str) -> &mut History {
         self.current.histories.entry(bucket.to_owned()).or_default()
+    }
+
+    pub(crate) fn has_moved(&self) -> bool {
+        self.current
+            .histories
+            .values()
+            .any(|it| it.moved_ms.is_some())
     }
 
     /// Returns whether the target was the source of an earlier migration.

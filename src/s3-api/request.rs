@@ -312,6 +312,7 @@ impl S3Handler {
         restrictions::check(&state, &request, signature, &self.owner)?;
         if !matches!(head.method, Method::GET | Method::HEAD) {
             restrictions::check_writable(&state, ctx.identity(), request.foreign.is_some())?;
+            restrictions::check_not_reserved(&state, &ctx, op)?;
         }
         check_keys_are_protected(&request, client)?;
         let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);

@@ -29,6 +29,7 @@ from harness.scenarios.migration import read_as
 
 pytestmark = NEEDS_MINIO
 PAST = "2024-01-01T00:00:00Z"
+MOVE = ("--move", "--accept-only-copy")
 
 
 @pytest.fixture
@@ -68,6 +69,7 @@ def test_damaged_object_on_the_source_keeps_its_copy(migration):
     migration.migrate("--presync")
     for drive in migration.old.drives[:3]:
         (drive / bucket / "k1/xl.meta").write_bytes(b"")
+    assert_found(migration.migrate("--check", code=1)[1], "damaged objects")
     assert_found(migration.migrate("--presync", code=1)[1], "damaged objects")
     for drive in migration.old.drives:
         shutil.rmtree(drive / bucket / "k1", ignore_errors=True)
@@ -185,7 +187,7 @@ def test_move_keeps_locked_keys_and_sends_no_events():
             before = inventory(old)
             s3.put_object(Bucket="plain", Key="hiding")
             assert_found(migration.migrate("--move", code=1)[1], "--accept-only-copy")
-            _, findings = migration.migrate("--move", "--accept-only-copy")
+            _, findings = migration.migrate(*MOVE)
             assert_found(findings, "bucket locked", "3 locked keys")
             assert_equal([len(list_versions(old, name)) for name in ("plain", "history", "locked")], [0, 0, 3])
             for alias in "old", "new":
@@ -197,6 +199,38 @@ def test_move_keeps_locked_keys_and_sends_no_events():
             assert_same(inventory(new), before)
             Migration(new, old).migrate()
             assert_same(inventory(old), before)
+
+
+def test_moved_object_and_its_user_survive_later_changes_on_the_source(migration):
+    s3, bucket = fill(migration, 2)
+    migration("admin", "user", "add", "old", "alice", SECRET)
+    migration("admin", "policy", "attach", "old", "readwrite", "--user", "alice")
+    migration.migrate(*MOVE)
+    s3.put_object(Bucket=bucket, Key="k0", Body=b"from a client that found the bucket empty")
+    migration("admin", "user", "remove", "old", "alice")
+    assert_found(migration.migrate(*MOVE, code=1)[1], f"{bucket}/k0", "only copy")
+    assert_equal(read_as(migration.new, "alice", bucket, "k0"), b"data")
+    tenant = migration.new.client(SECRET, "alice")
+    assert_error("AccessDenied", tenant.put_object, Bucket="sarsen-migration", Key="replayed")
+
+
+def test_moved_bucket_without_a_record_is_not_overwritten(migration):
+    _, bucket = fill(migration, 2)
+    migration.migrate(*MOVE)
+    migration("rb", "--force", "new/sarsen-migration")
+    migration.migrate(*MOVE, f"--bucket={fill(migration, 1)[1]}")
+    assert_found(migration.migrate("--overwrite", code=1)[1], "only copy")
+    assert_equal(count_copies(migration, bucket), 2)
+
+
+def test_move_returns_to_minio_but_does_not_start_there(migration):
+    (_, bucket), back = fill(migration, 2), Migration(migration.new, migration.old)
+    assert_found(back.migrate(code=1)[1], "swapped")
+    migration.migrate(*MOVE)
+    migration.new.client().put_object(Bucket=bucket, Key="added", Body=b"data")
+    before = inventory(migration.new)
+    back.migrate(*MOVE)
+    assert_same(inventory(migration.old), before)
 
 
 def used_share(path):
@@ -224,7 +258,7 @@ def test_move_on_disks_that_are_80_percent_full_survives_ten_kills():
                 drive.mkdir()
             new.start()
             for kill in range(10):
-                with migration.spawn("migrate", "--json", "--move", "--accept-only-copy", "old", "new") as process:
+                with migration.spawn("migrate", "--json", *MOVE, "old", "new") as process:
                     assert any(json.loads(line).get("versionsFreed", 0) > 5 for line in process.stdout)
                     time.sleep(rng.random() / 2)
                     victim = [None, new, old][kill % 3]
@@ -238,7 +272,7 @@ def test_move_on_disks_that_are_80_percent_full_survives_ten_kills():
                     assert_error(
                         "XMinioAdminBucketQuotaExceeded", s3.put_object, Bucket=buckets[0], Key="k0", Body=b"x"
                     )
-            migration.migrate("--move", "--accept-only-copy")
+            migration.migrate(*MOVE)
             assert_same(inventory(new), before)
             assert_equal(inventory(old), {name: [] for name in buckets})
             for site in old, new:

@@ -168,11 +168,14 @@ def test_verification_finds_and_repairs_each_kind_of_difference(first, new_targe
     with new_target(1) as target:
         pair = (s3, bucket), (remote, replica) = [(it.client(), locked_bucket(it)) for it in (first, target)]
         sites, verify = Sites(a=first, b=target), ("replicate", "verify", f"a/{bucket}")
-        add_rule(first, f"{bucket}/sent/", target, replica, KEEP_DELETED)
+        add_rule(first, f"{bucket}/sent/", target, replica, KEEP_DELETED, "--id=a")
         lost, tagged, deleted = (put_version(s3, bucket, f"sent/{number}") for number in range(3))
         private = put_version(s3, bucket, "private")
         wait_idle(first, bucket)
         assert "skip 1 of them" in sites(*verify, "--verify-bytes")
+        for state, flags in ("disable", []), ("enable", ["--all-objects"]):
+            sites("replicate", "update", f"a/{bucket}/sent/", "--id=a", f"--state={state}")
+            assert b"Differences: 1." in sites.run(*verify, *flags)[1]
 
         remote.delete_object(**{**lost, "Bucket": replica})
         set_tags(remote, {**tagged, "Bucket": replica}, other="tag")

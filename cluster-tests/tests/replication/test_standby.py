@@ -44,6 +44,7 @@ def test_standby_follows_data_settings_and_users_until_it_is_promoted(pair):
         assert_error("AccessDenied", s3.delete_bucket, Bucket="empty")
     sites.variables["MC_HOST_alice"] = remote_url(standby, user="alice", secret=SECRET)
     sites.assert_fails("AccessDenied", "standby", "promote", "alice")
+    sites.assert_fails("read-only standby", "admin", "user", "remove", "b", "alice")
 
     standby.kill()
     primary.client(SECRET, "alice").delete_bucket_replication(Bucket="plain")
@@ -74,6 +75,21 @@ def test_standby_follows_data_settings_and_users_until_it_is_promoted(pair):
     wait_until("the primary notices", lambda: "was promoted" in sites("standby", "status", "a"))
     sites.assert_fails("was promoted", "standby", "add", "--force", "a", "b")
     assert_equal(read_as(standby, "alice"), b"text")
+
+
+def test_bucket_that_only_the_standby_has_is_reported_until_it_is_discarded(pair):
+    _, standby, sites = pair
+    sites("mb", "a/shared", "b/stale")
+    sites("pipe", "b/stale/k")
+    sites.assert_fails("add --force", "standby", "add", "a", "b")
+    sites.add_standby("--force", "a", "b")
+    for command in "standby status --wait b", "replicate verify --repair --remove a":
+        code, output, _ = sites.run(*command.split())
+        assert code == 1 and b"bucket stale: exists only on the" in output, output
+    sites.assert_fails("copies that bucket", "standby", "discard", "--force", "a", "shared")
+    sites("standby", "discard", "--force", "a", "stale")
+    sites.wait_complete("b")
+    assert_equal(bucket_names(standby), {"shared"})
 
 
 def complete_ms(sites):

@@ -7,13 +7,15 @@ use admin_types::standby::{
     AddStandbyRequest, FollowRequest, ProgressReceipt, SiteProgress, SiteStatus,
 };
 use auth::Action;
-use cluster_state::{Command, Credential, PrimarySite, SiteChange, StandbySite, State};
+use cluster_state::{
+    Command, Credential, IdentityChange, PrimarySite, SiteChange, StandbySite, State,
+};
 use http::Method;
 use s3_types::{ErrorCode, S3Error};
 
 use crate::buckets::remote_targets::parse_server;
 use crate::context::AdminContext;
-use crate::request::invalid_argument;
+use crate::request::{invalid_argument, parse_bucket};
 use crate::response::{AdminResponse, json_response};
 
 /// The lag from which `admin info` warns, in seconds.
@@ -26,6 +28,7 @@ pub(crate) enum StandbyOp {
     Add,
     Remove,
     Retry,
+    Discard,
     Follow,
     Progress,
     Promote,
@@ -38,6 +41,7 @@ impl StandbyOp {
             ("PUT", "standby/add") => Self::Add,
             ("PUT", "standby/remove") => Self::Remove,
             ("PUT", "standby/retry") => Self::Retry,
+            ("PUT", "standby/discard") => Self::Discard,
             ("PUT", "standby/follow") => Self::Follow,
             ("PUT", "standby/progress") => Self::Progress,
             ("PUT", "standby/promote") => Self::Promote,
@@ -55,7 +59,7 @@ impl StandbyOp {
     /// Returns whether only the root credential may send the request. A standby receives root's
     /// access keys, and a primary gets root's rights.
     pub(crate) fn needs_root(self) -> bool {
-        matches!(self, Self::Add | Self::Follow)
+        matches!(self, Self::Add | Self::Follow | Self::Discard)
     }
 
     pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
@@ -64,6 +68,7 @@ impl StandbyOp {
             Self::Progress => return record_progress(ctx).await,
             Self::Status => None,
             Self::Add => Some(new_standby(ctx).await?),
+            Self::Discard => Some(discard_bucket(ctx)?),
             Self::Remove => Some(SiteChange::RemoveStandby),
             Self::Retry => Some(SiteChange::RetryFailed {
                 now_ms: ctx.now.as_millis(),
@@ -94,6 +99,46 @@ async fn new_standby(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
         generation: ctx.state.generation,
         deleted_buckets: BTreeSet::new(),
     })))
+}
+
+fn discard_bucket(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
+    let name: String = ctx.json_body()?;
+    parse_bucket(&name)?;
+    if !ctx.state.can_discard_on_standby(&name) {
+        return Err(invalid_argument(
+            "This site has no standby, or copies that bucket to it.",
+        ));
+    }
+    Ok(SiteChange::DiscardBucket(name))
+}
+
+/// Rejects a change to the users or buckets of a standby, unless its primary sends it. A switch would
+/// spread the change to both sites. Signing in and out stays possible.
+pub(crate) fn check_writable(command: &Command, ctx: &AdminContext) -> Result<(), S3Error> {
+    let is_copied = match command {
+        Command::Identity { change, .. } => !matches!(
+            change,
+            IdentityChange::SyncLdapUser { .. }
+                | IdentityChange::RevokeSessions { .. }
+                | IdentityChange::RevokeFederatedSessions { .. }
+                | IdentityChange::RevokeSessionsOfKind { .. }
+        ),
+        _ => command.innermost().configured_bucket().is_some(),
+    };
+    if is_copied {
+        check_not_standby(ctx)?;
+    }
+    Ok(())
+}
+
+/// Fails on a standby, unless its primary sends the request.
+pub(crate) fn check_not_standby(ctx: &AdminContext) -> Result<(), S3Error> {
+    if ctx.state.is_standby() && !ctx.is_primary_site() {
+        let message = "This site is a read-only standby. Make the change on the primary site, or run \
+                       `sarsen standby promote`.";
+        return Err(S3Error::new(ErrorCode::AccessDenied, message));
+    }
+    Ok(())
 }
 
 /// Returns why a deployment must not become the standby of the one in `request`.

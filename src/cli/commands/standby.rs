@@ -70,6 +70,16 @@ pub(crate) enum StandbyCommand {
         /// Alias of the primary.
         alias: String,
     },
+    /// Permanently delete a bucket that only the standby has, with all its versions.
+    Discard {
+        /// Confirm the deletion.
+        #[arg(long, required = true)]
+        force: bool,
+        /// Alias of the primary, with its root credentials.
+        alias: String,
+        /// Name of the bucket on the standby.
+        bucket: String,
+    },
     /// Stop updating the standby. It keeps its data, and stays read-only until it is promoted.
     #[command(visible_alias = "rm")]
     Remove {
@@ -281,6 +291,15 @@ impl StandbyCommand {
                     .map_or(Ok(()), |_| Err(Error::PartialFailure(1)));
             }
             Self::Promote { force, alias } => promote(session, &open(alias).await?, *force).await?,
+            Self::Discard { alias, bucket, .. } => {
+                open(alias)
+                    .await?
+                    .put("discard")
+                    .json(bucket)
+                    .send()
+                    .await?;
+                format!("`{alias}` is deleting the bucket `{bucket}` from its standby.")
+            }
             Self::Retry { alias } | Self::Remove { alias } => {
                 let site = open(alias).await?;
                 site.standby_url()

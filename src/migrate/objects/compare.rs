@@ -37,7 +37,7 @@ pub enum Remedy {
     RepairAndRemove,
     /// Reports only missing versions.
     PreviewRestore,
-    /// Copies missing versions, and neither changes nor reports what the target has.
+    /// Copies missing versions, and changes none that the target has.
     Restore,
 }
 
@@ -69,6 +69,8 @@ pub struct Comparison {
     pub compares_data: bool,
     /// Whether versions that only the target has are expected.
     pub ignores_extra: bool,
+    /// Whether the target must have every object, whatever the source's rules select.
+    pub expects_all: bool,
 }
 
 struct Run {
@@ -154,6 +156,9 @@ impl Run {
         let mut deltas = self.copier.diff(source, target, self.task.compares_data);
         deltas.retain(|delta| match delta {
             Delta::Missing { version, .. } => is_selected(version),
+            Delta::Unconfirmed(version, copy) if self.is_restore() => {
+                is_held(version) && !is_held(copy)
+            }
             _ if self.is_restore() => false,
             Delta::Unconfirmed(version, _) => is_selected(version),
             Delta::Extra(copy) => is_selected(copy) && !self.task.ignores_extra,
@@ -207,6 +212,10 @@ impl Run {
                     self.resolve_missing(pair, version, *rank, stale.as_ref())
                         .await,
                 ),
+                Delta::Unconfirmed(_, copy) if self.is_restore() => {
+                    let message = "has a legal hold that its existing copy lacks".to_owned();
+                    (Some(copy), Ok(Some((FindingKind::Warning, message))))
+                }
                 Delta::Unconfirmed(_, copy) => {
                     (Some(copy), self.resolve_unconfirmed(pair, copy).await)
                 }
@@ -255,6 +264,9 @@ impl Run {
             } else if entry.object != key {
                 break;
             }
+            if self.task.expects_all && !entry.is_delete_marker {
+                continue;
+            }
             // The site that a replica came from should still have it.
             if entry
                 .targets
@@ -295,6 +307,13 @@ impl Run {
             _ => return Ok(differs("has another time, size or ETag on the target")),
         }
         pair.replace(stale, version, rank).await?;
+        if stale.is_some_and(|it| !is_outdated(it)) {
+            self.copier.reporter.count(|it| it.versions_removed += 1);
+            return Ok(Some((
+                FindingKind::Removal,
+                "was replaced by the source's earlier version".to_owned(),
+            )));
+        }
         Ok(Some((FindingKind::Repair, "was copied".to_owned())))
     }
 
@@ -310,7 +329,9 @@ impl Run {
             return Ok(None);
         }
         // A remote target may add its own default retention, which a repair must not lift.
-        if self.task.arn.is_some() && found.changeable == "retention" && found.protects_copy_more()
+        if (self.task.arn.is_some() || self.task.ignores_extra)
+            && found.changeable == "retention"
+            && found.protects_copy_more()
         {
             return Ok(None);
         }
@@ -368,6 +389,13 @@ impl Run {
 
 /// The finding about a version, if any.
 type Outcome = Result<Option<(FindingKind, String)>, Error>;
+
+fn is_held(version: &ListedVersion) -> bool {
+    version
+        .attributes
+        .as_ref()
+        .is_some_and(|it| it.lock.legal_hold == Some(true))
+}
 
 fn differs(message: impl Into<String>) -> Option<(FindingKind, String)> {
     Some((FindingKind::Difference, message.into()))

@@ -18,7 +18,9 @@ impl Bucket {
         pair: KeyPair<'_>,
         copy: &ListedVersion,
     ) -> Result<(), Error> {
-        if self.keeps(phase, copy) || self.history.seal == Some(Seal::Moved) {
+        // MinIO does not mark the versions that this pass has moved to it.
+        let is_moved = self.history.seal == Some(Seal::Moved);
+        if is_moved && phase != Phase::Scan || self.keeps(phase, copy) || is_moved {
             return Ok(());
         }
         // A listing alone does not prove that the source has deleted a version.
@@ -60,6 +62,9 @@ impl Bucket {
                 "the source no longer has it",
             );
             return Ok(true);
+        }
+        if self.context.options.mode == Mode::Check && self.is_damaged(&copy.key).await? {
+            self.tally.lock().is_damaged = true;
         }
         self.tally.lock().removals += u64::from(phase == Phase::Scan);
         if matches!(
@@ -164,7 +169,10 @@ impl Bucket {
             phase == Phase::Scan && tally.own_versions <= OWN_VERSIONS_NAMED_MAX
         };
         if is_named && own_data == OwnData::Refuse {
-            let message = "was written to the target by another client";
+            let message = match version.is_imported {
+                true => "was migrated, but no record covers it. It may be the only copy",
+                false => "was written to the target by another client",
+            };
             self.report(FindingKind::Difference, subject(version), message);
         }
         true

@@ -115,6 +115,12 @@ impl Bucket {
             }
             return Ok(());
         }
+        if stale.is_some() && self.history.follows_move(version) {
+            let message = "was written to the source after the move, and would replace the only copy \
+                           of the moved object. Delete one of the two";
+            self.report_obstacle(phase, subject(version), message);
+            return Ok(());
+        }
         if self.was_deleted_on_target(version, stale) {
             if phase == Phase::Scan {
                 let message = "was deleted from the target after the final pass, and is not copied \

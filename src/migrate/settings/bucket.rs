@@ -305,6 +305,10 @@ pub(crate) async fn suspend_source(
             .entry(kind.label().to_owned())
             .or_insert(document);
     }
+    let history = state.history_mut(bucket);
+    history
+        .moved_ms
+        .get_or_insert(history.listed_ms.max(s3_client::now().as_millis()));
     state.save(context).await?;
     let quota = Entry::new(json!(BucketQuota::new(Some(1))).to_string());
     write(&context.source, bucket, BucketSetting::Quota, Some(&quota)).await?;

@@ -24,6 +24,8 @@ pub(super) enum Scope {
     Identities,
     DeletedBucket(String),
     Bucket(String),
+    /// The buckets that only the standby has. They are reported, and kept.
+    ExtraBuckets,
 }
 
 /// Changes whenever the content of a [`Scope`] does.
@@ -31,7 +33,7 @@ pub(super) enum Scope {
 enum Revision {
     MasterKeys(ChangeToken<MasterKeyState>),
     Identities(ChangeToken<Identities>),
-    Deleted,
+    Constant,
     Bucket(Box<Bucket>),
 }
 
@@ -50,7 +52,8 @@ fn revision(scope: &Scope, state: &State) -> Option<Revision> {
     match scope {
         Scope::MasterKeys => Some(Revision::MasterKeys(state.keys.change_token())),
         Scope::Identities => Some(Revision::Identities(state.identities.change_token())),
-        Scope::DeletedBucket(name) => deleted.contains(name).then_some(Revision::Deleted),
+        Scope::DeletedBucket(name) => deleted.contains(name).then_some(Revision::Constant),
+        Scope::ExtraBuckets => Some(Revision::Constant),
         // The record of a migration would make the standby's versions count as migrated ones.
         Scope::Bucket(name) if deleted.contains(name) || name == STATE_BUCKET => None,
         Scope::Bucket(name) => {
@@ -77,7 +80,16 @@ impl CopiedSettings {
         let all = [Scope::MasterKeys, Scope::Identities]
             .into_iter()
             .chain(deleted)
-            .chain(buckets);
+            .chain(buckets)
+            .chain([Scope::ExtraBuckets]);
+        // A deletion can end an exception.
+        if site
+            .deleted_buckets
+            .iter()
+            .any(|it| !self.0.contains_key(&Scope::DeletedBucket(it.clone())))
+        {
+            self.0.remove(&Scope::ExtraBuckets);
+        }
         all.filter(|it| !self.0.contains_key(it) && revision(it, state).is_some())
             .collect()
     }
@@ -133,6 +145,7 @@ impl CopiedSettings {
                 .await?
             }
             (Scope::Bucket(name), _) => (copier.copy_bucket(name).await?, None),
+            (Scope::ExtraBuckets, _) => (find_extra_buckets(copier, cluster_state).await?, None),
             (Scope::MasterKeys, _) => (copier.create_master_keys().await?, None),
             (Scope::Identities, _) => (copier.copy_identities().await?, None),
             (Scope::DeletedBucket(name), _) => {
@@ -170,6 +183,27 @@ impl CopiedSettings {
         );
         Ok(())
     }
+}
+
+async fn find_extra_buckets(
+    copier: &SettingsCopier,
+    cluster_state: &ClusterState,
+) -> Result<Vec<String>, Error> {
+    let names = copier.list_buckets().await?;
+    let state = cluster_state.view();
+    let is_deleted = |name| {
+        state
+            .sites
+            .standby
+            .iter()
+            .any(|it| it.deleted_buckets.contains::<str>(name))
+    };
+    let extra = names
+        .iter()
+        .filter(|name| !state.buckets.contains_key(name) && !is_deleted(name.as_str()));
+    Ok(extra
+        .map(|name| format!("bucket {name}: exists only on the standby"))
+        .collect())
 }
 
 /// Creates a bucket on the standby. Returns the exceptions, and the change that attaches it.

@@ -1,7 +1,9 @@
 //! Rejects authorized requests that a bucket's settings or the cluster's format level forbid.
 
-use auth::{Identity, VerifiedSignature};
+use admin_types::buckets::MIGRATION_BUCKET;
+use auth::{Action, Identity, Resource, VerifiedSignature};
 use cluster_state::{CommandError, FormatLevel, State, Versioning};
+use iam::RequestContext;
 use s3_types::{
     BodyChecksum, ErrorCode, Extension, Feature, ObjectOwnership, Op, Owner, Request, S3Error,
 };
@@ -22,6 +24,22 @@ pub(super) fn check(
     check_extension_signed(request, signature)?;
     check_format_level(state, request)?;
     check_foreign(state, request)
+}
+
+/// Rejects a tenant's change to the record of a migration. An earlier record, put back, would let the
+/// next pass delete moved objects.
+pub(super) fn check_not_reserved(
+    state: &State,
+    ctx: &RequestContext,
+    op: &Op,
+) -> Result<(), S3Error> {
+    if op
+        .bucket()
+        .is_some_and(|name| name.as_str() == MIGRATION_BUCKET)
+    {
+        ctx.authorize(state, Action::ImportIAM, Resource::Service)?;
+    }
+    Ok(())
 }
 
 /// Rejects a change to a standby site, unless its primary sends it or root repairs a version.

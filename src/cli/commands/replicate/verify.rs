@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use admin_types::replication::BucketTarget;
 use clap::Args;
-use migrate::{Comparison, Progress, Remedy, STATE_BUCKET, SiteBucket};
+use migrate::{Comparison, FindingKind, Progress, Remedy, STATE_BUCKET, SiteBucket};
 use s3_client::{S3Client, now};
 use serde_json::json;
 use types::Timestamp;
@@ -32,6 +32,9 @@ pub(crate) struct VerifyArgs {
     /// Accept versions that only TARGET has, as after lifecycle rules or unreplicated deletions.
     #[arg(long, conflicts_with = "remove")]
     ignore_extra: bool,
+    /// Expect every object at TARGET, even if the replication rules of SOURCE skip it.
+    #[arg(long)]
+    all_objects: bool,
     /// Also read every version from both sites and compare the data.
     #[arg(long)]
     verify_bytes: bool,
@@ -101,12 +104,24 @@ async fn pair_buckets(
         remedy: Remedy::Report,
         compares_data: false,
         ignores_extra: false,
+        expects_all: false,
     };
     Ok(names.into_iter().map(pair).collect())
 }
 
-async fn run_all(session: &Session, comparisons: Vec<Comparison>) -> Result<Progress, Error> {
+async fn run_all(
+    session: &Session,
+    comparisons: Vec<Comparison>,
+    extra_buckets: &[String],
+) -> Result<Progress, Error> {
     run_reported(session.output, async |reporter| {
+        for name in extra_buckets {
+            reporter.report(
+                FindingKind::Difference,
+                format_args!("bucket {name}"),
+                "exists only on the target",
+            );
+        }
         for comparison in comparisons {
             comparison.run(Arc::clone(&reporter)).await?;
         }
@@ -167,8 +182,9 @@ impl VerifyArgs {
         let mut comparisons = pair_buckets(session, &self.source, &target).await?;
         for comparison in &mut comparisons {
             comparison.arn = self
-                .check_relation(&comparison.source, &comparison.target)
+                .check_relation(session, &comparison.source, &comparison.target)
                 .await?;
+            comparison.expects_all = self.all_objects;
             comparison.compares_data = self.verify_bytes;
             comparison.ignores_extra = self.ignore_extra;
             comparison.remedy = match (self.repair, self.remove) {
@@ -177,7 +193,18 @@ impl VerifyArgs {
                 _ => Remedy::Report,
             };
         }
-        let progress = run_all(session, comparisons).await?;
+        let mut extra = Vec::new();
+        if session.parse_remote(&self.source)?.bucket.is_empty() && !self.ignore_extra {
+            let buckets = connect(session, &target)?
+                .list_buckets()
+                .await?
+                .into_iter()
+                .map(|(name, _)| name);
+            extra.extend(buckets.filter(|name| {
+                name != STATE_BUCKET && comparisons.iter().all(|it| it.source.name != *name)
+            }));
+        }
+        let progress = run_all(session, comparisons, &extra).await?;
         let problems = progress.differences + progress.failures;
         let mut text = format!(
             "Compared {} versions; the rules skip {} of them.\n",
@@ -204,6 +231,7 @@ impl VerifyArgs {
     /// is a remote target.
     async fn check_relation(
         &self,
+        session: &Session,
         source: &SiteBucket,
         target: &SiteBucket,
     ) -> Result<Option<String>, Error> {
@@ -222,12 +250,26 @@ impl VerifyArgs {
         let known = targets.find(|it| {
             it.target_bucket == target.name && has_endpoint(&target.client.url(), &it.endpoint)
         });
+        // A target without an enabled rule is not kept current, so its rules excuse nothing.
+        let rules = Source::resolve(
+            session,
+            &format!("{}/{}", source.client.name(), source.name),
+        )?
+        .fetch_rules()
+        .await
+        .unwrap_or_default();
+        let known = known.filter(|it| {
+            rules
+                .iter()
+                .any(|rule| rule.enabled && rule.target == it.arn)
+        });
         let obstacle = match &known {
             Some(it) if it.plain_s3 => {
                 "assigns its own version IDs. Use `diff` and `replicate resync`"
             }
             None if self.repair => {
-                "is neither the standby nor a remote target of the source, at least at this address. To copy missing versions, use `replicate restore`"
+                "is neither the standby nor the target of an enabled rule, at least at this \
+                 address. To copy missing versions, use `replicate restore`"
             }
             Some(_)
                 if self.remove && !targets_of(&target.client, &target.name).await?.is_empty() =>
@@ -256,7 +298,7 @@ impl RestoreArgs {
                 Remedy::Restore
             };
         }
-        let progress = run_all(session, comparisons).await?;
+        let progress = run_all(session, comparisons, &[]).await?;
         let problems = progress.differences + progress.failures;
         let text = match self.dry_run {
             true => "Nothing was changed.".to_owned(),
