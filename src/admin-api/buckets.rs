@@ -278,7 +278,7 @@ async fn ensure_bucket(name: &str, ctx: &AdminContext) -> Result<BucketId, S3Err
         return Ok(bucket.id());
     }
     check_not_denied(Action::CreateBucket, name, ctx)?;
-    crate::cluster::standby::check_not_standby(ctx)?;
+    crate::context::read_only::check_not_standby(ctx)?;
     let principal = ctx.requester.principal(&ctx.state);
     let created = ctx
         .cluster_state

@@ -1,6 +1,7 @@
 //! The context passed to admin route handlers. It holds the proof of authorization.
 
 pub(crate) mod delegation;
+pub(crate) mod read_only;
 
 use std::sync::{Arc, Weak};
 
@@ -181,7 +182,7 @@ impl AdminContext {
 
     /// Commits a command and waits until every live node has applied it.
     pub(crate) async fn propose(&self, command: Command) -> Result<(), S3Error> {
-        crate::cluster::standby::check_writable(&command, self)?;
+        read_only::check_writable(&command, self)?;
         let principal = self.requester.principal(&self.state);
         let result = self.cluster_state.propose_as(principal, command).await;
         result.map(drop).map_err(|error| map_propose_error(&error))

@@ -128,7 +128,8 @@ impl State {
             }
             Some(it) if it.histories.values().any(|it| !it.suspended.is_empty()) => {
                 return Err(Error::Config(format!(
-                    "a move from `{new}` was interrupted. Finish it, or end it with `migrate {new} {old} --bucket NAME`"
+                    "a move from `{new}` was interrupted. Finish it, or end it with \
+                     `migrate {new} {old} --bucket NAME`"
                 )));
             }
             Some(it) if it.histories.values().any(|it| it.seal.is_some()) => Some(it.reverse()),

@@ -5,6 +5,7 @@ pub(crate) mod force_delete;
 pub(crate) mod foreign;
 pub(crate) mod form;
 pub(crate) mod lock;
+mod quota;
 pub(crate) mod tagging;
 
 use auth::Action;

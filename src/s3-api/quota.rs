@@ -7,13 +7,8 @@ use std::time::Duration;
 use cluster_state::Bucket;
 use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
-use store::Versioning;
 use tokio::time::Instant;
-use types::{BucketId, ObjectKey, VersionId};
-
-use crate::handler::S3Handler;
-use crate::object::store_versioning;
-use crate::request::S3Request;
+use types::BucketId;
 
 /// Writes are summed per interval of this length, to bound memory while usage is not updated,
 /// for example because an erasure set is offline.
@@ -65,53 +60,6 @@ pub(crate) enum WriteSize {
     Part(u64),
 }
 
-impl S3Handler {
-    /// Reserves quota for a write to `key`, not counting the version that it replaces.
-    ///
-    /// That version is looked up only if the write does not fit beside it.
-    pub(crate) async fn reserve_quota(
-        &self,
-        (bucket, key): (&Bucket, &ObjectKey),
-        req: &S3Request,
-        write: WriteSize,
-    ) -> Result<QuotaReservation<'_>, S3Error> {
-        if let Ok(reservation) = self.quotas.reserve(bucket, write, 0) {
-            return Ok(reservation);
-        }
-        let replaced = self.replaced_size(bucket, key, req).await;
-        self.quotas.reserve(bucket, write, replaced)
-    }
-
-    /// Checks that a completed upload fits, not counting the version that it replaces.
-    pub(crate) async fn check_upload_quota(
-        &self,
-        (bucket, key): (&Bucket, &ObjectKey),
-        req: &S3Request,
-        size: u64,
-    ) -> Result<(), S3Error> {
-        if self.quotas.check_completion(bucket, size).is_ok() {
-            return Ok(());
-        }
-        let growth = size.saturating_sub(self.replaced_size(bucket, key, req).await);
-        self.quotas.check_completion(bucket, growth)
-    }
-
-    /// Returns the size of the null version if a write replaces it and it is readable, or else 0.
-    async fn replaced_size(&self, bucket: &Bucket, key: &ObjectKey, req: &S3Request) -> u64 {
-        // A replicated or migrated version can keep its ID even while versioning is suspended.
-        let adds_version = match store_versioning(bucket, key) {
-            Versioning::Off => false,
-            Versioning::Suspended => req.foreign.is_some(),
-            Versioning::Enabled => true,
-        };
-        if adds_version {
-            return 0;
-        }
-        let found = self.store.find(bucket.id(), key, Some(VersionId::Null));
-        found.await.map_or(0, |it| it.header.size)
-    }
-}
-
 impl Quotas {
     /// Creates the accounting, with no writes since the last scan.
     pub fn new(usage: UsageSource) -> Self {
@@ -129,7 +77,7 @@ impl Quotas {
     /// # Errors
     ///
     /// `XMinioAdminBucketQuotaExceeded` if the write does not fit.
-    fn reserve(
+    pub(crate) fn reserve(
         &self,
         bucket: &Bucket,
         write: WriteSize,
@@ -172,7 +120,7 @@ impl Quotas {
     ///
     /// Its parts already count, so this reserves nothing. It fails if several nodes together
     /// accepted too many parts, or if the quota was lowered.
-    fn check_completion(&self, bucket: &Bucket, size: u64) -> Result<(), S3Error> {
+    pub(crate) fn check_completion(&self, bucket: &Bucket, size: u64) -> Result<(), S3Error> {
         let free = |quota: u64| quota.saturating_sub((self.usage)(bucket.id()).version_bytes);
         match bucket.quota.is_some_and(|quota| size > free(quota)) {
             true => Err(ErrorCode::XMinioAdminBucketQuotaExceeded.into()),

@@ -228,7 +228,7 @@ impl S3Request {
         )
         .await?;
         if !op.is_listen() {
-            restrictions::check_writable(&state, ctx.identity(), self.foreign.is_some())?;
+            restrictions::check_change(&state, &ctx, op, self.foreign.is_some())?;
         }
         if let Some(name) = op.bucket().filter(|_| !matches!(op, Op::CreateBucket(_))) {
             let id = |state: &State| state.buckets.get(name.as_str()).map(|bucket| bucket.id());
@@ -311,8 +311,7 @@ impl S3Handler {
         let signature = authenticated.verified.as_ref();
         restrictions::check(&state, &request, signature, &self.owner)?;
         if !matches!(head.method, Method::GET | Method::HEAD) {
-            restrictions::check_writable(&state, ctx.identity(), request.foreign.is_some())?;
-            restrictions::check_not_reserved(&state, &ctx, op)?;
+            restrictions::check_change(&state, &ctx, op, request.foreign.is_some())?;
         }
         check_keys_are_protected(&request, client)?;
         let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);

@@ -259,3 +259,11 @@ def test_probes_and_invalid_requests_write_nothing(server):
         assert version.put(b"", headers) == status, headers
     assert version.update(tags("a=b", at(1))) == 404
     assert paged_ids(s3, bucket) == []
+
+
+def test_delete_marker_may_be_repeated_with_another_time(server):
+    bucket = versioned_bucket(server, server.client())
+    marker, version = Foreign(server, bucket, at(2)), Foreign(server, bucket, at(1))
+    assert (marker.mark(), version.put()) == (204, 200)
+    assert [Foreign(server, bucket, at(1, 2021), it.id).mark() for it in (marker, version)] == [204, 409]
+    assert paged_ids(server.client(), bucket) == [marker.id, version.id]

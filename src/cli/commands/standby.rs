@@ -324,7 +324,10 @@ async fn promote(session: &Session, site: &Site, force: bool) -> Result<String, 
         .ok_or_else(|| site.refuse("is not a standby"))?;
     // The primary of an interrupted switch has all data.
     if primary.progress.complete_ms.is_none() && site.status.standby.is_none() && !force {
-        return Err(site.refuse("has not finished its first copy, and may lack any object. To promote it nevertheless, add --force"));
+        return Err(site.refuse(
+            "has not finished its first copy, and may lack any object. To promote it \
+             nevertheless, add --force",
+        ));
     }
     site.print(session)?;
     site.put("promote").send().await?;
@@ -373,7 +376,10 @@ impl PairArgs {
         if primary.status.standby.as_ref().is_some_and(is_other) {
             return Err(primary.refuse("has another standby. Run `standby rm` first"));
         } else if is_new && primary.status.standby.is_some() {
-            return Err(standby.refuse("was promoted, so it may have the newer data. To fail back, name it first. To discard its users and settings, run `standby rm` first"));
+            return Err(standby.refuse(
+                "was promoted, so it may have the newer data. To fail back, name it first. \
+                 To discard its users and settings, run `standby rm` first",
+            ));
         } else if is_new
             && primary.client.list_buckets().await?.is_empty()
             && !standby.client.list_buckets().await?.is_empty()
@@ -439,11 +445,19 @@ impl PairArgs {
             target,
             is_equal: is_pending && !force,
         };
-        new.put("add").encrypted_json(&request)?.send().await.map_err(|error| {
-            new.refuse(&format!("is now the primary, but has no standby. Run `standby add {new_name} {old_name}`: {error}"))
-        })?;
+        new.put("add")
+            .encrypted_json(&request)?
+            .send()
+            .await
+            .map_err(|error| {
+                new.refuse(&format!(
+                    "is now the primary, but has no standby. Run \
+                 `standby add {new_name} {old_name}`: {error}"
+                ))
+            })?;
         Ok(format!(
-            "`{new_name}` is now the primary, and `{old_name}` its standby. Point the clients at `{new_name}`."
+            "`{new_name}` is now the primary, and `{old_name}` its standby. \
+             Point the clients at `{new_name}`."
         ))
     }
 }

@@ -273,7 +273,10 @@ impl Run {
                 .values()
                 .any(|it| !matches!(&*it.reason, "" | "replica"))
             {
-                deltas.retain(|it| !matches!(it, Delta::Missing { version, .. } if version.id == entry.version_id));
+                deltas.retain(|delta| match delta {
+                    Delta::Missing { version, .. } => version.id != entry.version_id,
+                    _ => true,
+                });
             }
         }
         self.copier

@@ -18,9 +18,12 @@ impl Bucket {
         pair: KeyPair<'_>,
         copy: &ListedVersion,
     ) -> Result<(), Error> {
-        // MinIO does not mark the versions that this pass has moved to it.
         let is_moved = self.history.seal == Some(Seal::Moved);
-        if is_moved && phase != Phase::Scan || self.keeps(phase, copy) || is_moved {
+        // MinIO does not mark the versions that this pass has moved to it, so they would count as its own.
+        if is_moved && phase != Phase::Scan {
+            return Ok(());
+        }
+        if self.keeps(phase, copy) || is_moved {
             return Ok(());
         }
         // A listing alone does not prove that the source has deleted a version.
@@ -76,7 +79,7 @@ impl Bucket {
         Ok(false)
     }
 
-    /// Decides anew for each version, because a copy can take days.
+    /// Decides again for each version, because a copy can take days.
     async fn may_remove(&self, key: &str) -> Result<bool, Error> {
         if self.tally.lock().hold.is_some() {
             return Ok(false);

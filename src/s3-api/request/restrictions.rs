@@ -26,13 +26,15 @@ pub(super) fn check(
     check_foreign(state, request)
 }
 
-/// Rejects a tenant's change to the record of a migration. An earlier record, put back, would let the
-/// next pass delete moved objects.
-pub(super) fn check_not_reserved(
+/// Checks that the caller may change this site, and this bucket if it is reserved.
+pub(super) fn check_change(
     state: &State,
     ctx: &RequestContext,
     op: &Op,
+    is_foreign: bool,
 ) -> Result<(), S3Error> {
+    check_writable(state, ctx.identity(), is_foreign)?;
+    // An earlier record of a migration, put back, would let the next pass delete moved objects.
     if op
         .bucket()
         .is_some_and(|name| name.as_str() == MIGRATION_BUCKET)
@@ -43,11 +45,7 @@ pub(super) fn check_not_reserved(
 }
 
 /// Rejects a change to a standby site, unless its primary sends it or root repairs a version.
-pub(super) fn check_writable(
-    state: &State,
-    caller: &Identity,
-    is_foreign: bool,
-) -> Result<(), S3Error> {
+fn check_writable(state: &State, caller: &Identity, is_foreign: bool) -> Result<(), S3Error> {
     let is_primary = || {
         caller
             .access_key()
