@@ -67,9 +67,10 @@ impl Link {
         let sends_markers =
             matching_rule(bucket, target, key, &[]).is_some_and(|it| it.rule.delete_markers);
         if !sends_markers
-            || store
+            || !store
                 .queue()
-                .has_later_entry(TargetId(self.target), self.bucket, &entry.key)
+                .is_last_entry(TargetId(self.target), self.bucket, &entry.key)
+                .await?
         {
             return Ok(());
         }

@@ -1,6 +1,7 @@
 """What replication reports as complete, and how a site recovers from its replicas."""
 
 import shutil
+import time
 
 import pytest
 
@@ -130,6 +131,20 @@ def test_target_serves_neither_erased_nor_expired_objects(first, second, pair):
     wait_idle(first, bucket)
     # An existing target has lifecycle rules of its own.
     assert_equal([list_keys(remote, name) for name in (replica, later)], [["expired"], []])
+
+
+def test_deletions_in_quick_succession_leave_no_marker(first, second, pair):
+    # The source has one drive, whose reads see a commit earliest.
+    (remote, replica), (s3, bucket) = pair
+    add_rule(second, bucket, first, replica)
+    histories = [[put_version(s3, bucket, f"k{number}") for _ in range(2)] for number in range(100)]
+    wait_idle(second, bucket)
+    for number, (older, newer) in enumerate(histories):
+        s3.delete_object(**newer)
+        time.sleep(number % 10 / 1000)
+        s3.delete_object(**older)
+    wait_idle(second, bucket)
+    assert_equal(listing(remote, replica), [[], []])
 
 
 def test_expiry_at_the_target_does_not_hide_a_version_in_transit(first, second, pair):

@@ -261,9 +261,12 @@ def test_probes_and_invalid_requests_write_nothing(server):
     assert paged_ids(s3, bucket) == []
 
 
-def test_delete_marker_may_be_repeated_with_another_time(server):
+def test_delete_marker_that_is_repeated_with_a_later_time_is_removed(server):
     bucket = versioned_bucket(server, server.client())
     marker, version = Foreign(server, bucket, at(2)), Foreign(server, bucket, at(1))
     assert (marker.mark(), version.put()) == (204, 200)
+    policy = new_policy(server, statement("Allow", ["s3:*"], "*"), statement("Deny", ["s3:DeleteObjectVersion"], "*"))
+    appender = Foreign(server, bucket, at(1, 2021), marker.id, user=new_user(server, policy)[0], secret=SECRET)
+    assert (appender.mark(), Foreign(server, bucket, at(1, 2019), marker.id).mark()) == (403, 409)
     assert [Foreign(server, bucket, at(1, 2021), it.id).mark() for it in (marker, version)] == [204, 409]
-    assert paged_ids(server.client(), bucket) == [marker.id, version.id]
+    assert paged_ids(server.client(), bucket) == [version.id]

@@ -9,7 +9,7 @@ use s3_types::{
 use store::{
     ForeignMetadata, ForeignRemoval, ForeignVersion, ObjectMetadata, Preconditions, Upload,
 };
-use types::{BucketName, NanoTimestamp, ObjectKey};
+use types::{BucketName, ForeignOrigin, NanoTimestamp, ObjectKey};
 
 use crate::error::map_store_error;
 use crate::handler::S3Handler;
@@ -216,24 +216,46 @@ pub(crate) async fn delete(
             modified: foreign.modified.map(NanoTimestamp::to_timestamp),
         }),
     };
-    let result = delete_one(handler, req, &op.bucket, &op.key, version, conditions).await;
-    let is_repeated = match result.as_ref().map_err(|error| error.code) {
-        // MinIO repeats a delete marker with another time.
-        Err(ErrorCode::VersionConflict) => {
-            let found = handler
-                .store
-                .find(req.bucket(&op.bucket)?.id(), &op.key, version)
-                .await;
-            matches!(found, Err(store::Error::DeleteMarker { .. }))
+    let deleted = match delete_one(handler, req, &op.bucket, &op.key, version, conditions).await {
+        Err(error) if error.code == ErrorCode::VersionConflict => {
+            remove_repeated_marker(handler, op, (req, foreign))
+                .await?
+                .ok_or(error)?
         }
-        code => matches!(code, Err(ErrorCode::PreconditionFailed)),
-    };
-    let deleted = match result {
-        _ if is_repeated => store::DeleteOutput {
+        Err(error) if error.code == ErrorCode::PreconditionFailed => store::DeleteOutput {
             version,
             marker: true,
         },
         deleted => deleted?,
     };
     Ok(delete_response(deleted))
+}
+
+/// Removes a delete marker that arrives again with a later time, which is how MinIO replicates its
+/// removal. Returns `None` for any other conflict.
+async fn remove_repeated_marker(
+    handler: &S3Handler,
+    op: &DeleteObject,
+    (req, foreign): (&S3Request, &ForeignRequest),
+) -> Result<Option<store::DeleteOutput>, S3Error> {
+    let (version, origin) = (foreign.version, foreign.origin);
+    let found = handler
+        .store
+        .find(req.bucket(&op.bucket)?.id(), &op.key, version)
+        .await;
+    let Err(store::Error::DeleteMarker { modified, .. }) = found else {
+        return Ok(None);
+    };
+    if origin != ForeignOrigin::Replica || foreign.require_modified()?.to_timestamp() <= modified {
+        return Ok(None);
+    }
+    let (action, target) = (Action::DeleteObjectVersion, (&op.bucket, &op.key, version));
+    check_version_not_denied(handler, &req.ctx, &req.state, action, target).await?;
+    let removal = Preconditions::ForeignRemoval(ForeignRemoval {
+        origin,
+        modified: Some(modified),
+    });
+    delete_one(handler, req, &op.bucket, &op.key, version, removal)
+        .await
+        .map(Some)
 }

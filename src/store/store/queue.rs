@@ -77,15 +77,27 @@ impl<'a> Queue<'a> {
         self.store.queue.progress(targets)
     }
 
-    /// Returns whether another entry of a key waits behind the one that is being delivered.
-    pub fn has_later_entry(self, target: TargetId, bucket: BucketId, key: &ObjectKey) -> bool {
-        let location = placement::locate(self.store.deployment, bucket, key);
-        self.store
-            .queue
-            .backlog
-            .state
-            .lock()
-            .has_more_than(1, target, &location)
+    /// Returns whether the entry of a key that is being delivered is its last one for a target. Waits
+    /// for a commit in flight, which readers can see before its entry is pending.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if the key's lock is not available.
+    pub fn is_last_entry(
+        self,
+        target: TargetId,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let (loc, set) = self.store.locate_object(bucket, key).await?;
+            let _guard = set.leaseholder.lock(&loc.record_key).await?;
+            let location = placement::locate(self.store.deployment, bucket, key);
+            let state = self.store.queue.backlog.state.lock();
+            // The end of the lease removes all entries from this node's backlog.
+            Ok(state.has_more_than(0, target, &location)
+                && !state.has_more_than(1, target, &location))
+        })
     }
 
     /// Returns the statistics of all nodes that respond, summed by target.

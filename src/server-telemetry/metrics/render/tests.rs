@@ -26,8 +26,8 @@ fn set_health() -> SetHealth {
     }
 }
 
-fn test_snapshot() -> MetricsSnapshot {
-    let drive = |path: &str, online| DriveSnapshot {
+fn drive(path: &str, online: bool) -> DriveSnapshot {
+    DriveSnapshot {
         path: path.to_owned(),
         geometry: Geometry::new(1, 1).unwrap(),
         online,
@@ -45,7 +45,10 @@ fn test_snapshot() -> MetricsSnapshot {
         batches: 5,
         reattachments: u64::from(online),
         repairs: 0,
-    };
+    }
+}
+
+fn test_snapshot() -> MetricsSnapshot {
     MetricsSnapshot {
         server: "127.0.0.1:9000".to_owned(),
         health: HealthView {
