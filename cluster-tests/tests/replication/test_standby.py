@@ -21,8 +21,8 @@ from harness.scenarios.migration import bucket_names, read_as
 
 
 @pytest.fixture
-def pair():
-    variables = {"SARSEN_REPLICATION_QUEUE_LIMIT": "20", "SARSEN_PROMETHEUS_AUTH_TYPE": "public"}
+def pair(request):
+    variables = {"SARSEN_PROMETHEUS_AUTH_TYPE": "public", **getattr(request, "param", {})}
     with Server(1, variables=variables) as primary, Server(1, variables=variables) as standby:
         yield primary, standby, Sites(a=primary, b=standby)
 
@@ -96,6 +96,7 @@ def complete_ms(sites):
     return sites.records("standby", "status", "b")[0]["primary"]["completeMs"]
 
 
+@pytest.mark.parametrize("pair", [{"SARSEN_REPLICATION_QUEUE_LIMIT": "20"}], ids=["small-queue"], indirect=True)
 def test_completeness_waits_for_queued_and_overflowed_changes(pair):
     primary, standby, sites = pair
     s3, bucket = primary.client(), primary.bucket()
