@@ -240,7 +240,7 @@ def used_share(path):
 
 @pytest.mark.root
 def test_move_on_disks_that_are_80_percent_full_survives_ten_kills():
-    with server_with_disks(4, size="700M") as new:
+    with server_with_disks(4, size="1G") as new:
         old = Minio(variables={"MINIO_API_DELETE_CLEANUP_INTERVAL": "1s"})
         old.drive_args, new.drive_args = new.drives, [drive / ".sarsen-data" for drive in new.drives]
         with old:
