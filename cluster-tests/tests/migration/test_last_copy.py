@@ -4,6 +4,7 @@ import json
 import random
 import shutil
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -272,7 +273,15 @@ def test_move_on_disks_that_are_80_percent_full_survives_ten_kills():
                     assert_error(
                         "XMinioAdminBucketQuotaExceeded", s3.put_object, Bucket=buckets[0], Key="k0", Body=b"x"
                     )
-            migration.migrate(*MOVE)
+            with ThreadPoolExecutor(1) as pool:
+                move = pool.submit(migration.migrate, *MOVE)
+                while not move.done():
+                    # A restarted MinIO can ignore its cleanup interval, and the move waits for the space.
+                    for drive in new.drives:
+                        for entry in drive.glob(".minio.sys/tmp/.trash/*"):
+                            shutil.rmtree(entry, ignore_errors=True)
+                    time.sleep(1)
+                move.result()
             assert_same(inventory(new), before)
             assert_equal(inventory(old), {name: [] for name in buckets})
             for site in old, new:
