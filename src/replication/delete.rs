@@ -12,8 +12,8 @@ use crate::status::matching_rule;
 use crate::task::Deletion;
 
 impl Link {
-    /// Returns whether a rule still replicates the deletions of a key, or of any key. Disabling it
-    /// must stop those that are queued.
+    /// Returns whether a rule still replicates the deletions of a key, or of any key. Disabling the
+    /// rule also stops queued deletions.
     pub(crate) fn replicates_deletes(&self, key: Option<&str>) -> bool {
         let state = self.services.cluster_state.view();
         let has_rule = self.resolve(&state).is_some_and(|(bucket, target)| {

@@ -9,7 +9,7 @@
 //! - A version is reported as `COMPLETED` only if its receipt shows that the target has
 //!   acknowledged its present state.
 //! - A replica is deleted only after a client has deleted its source version or, for a standby
-//!   site, a lifecycle rule has.
+//!   site, a lifecycle rule has expired that version.
 //! - Only a response of the known target settles a queue entry. One that is given up is recorded.
 //! - No write waits for a target, or fails because of one.
 //!

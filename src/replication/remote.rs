@@ -18,7 +18,7 @@ use types::{DefaultRetention, ObjectLockConfig};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time limit for all requests of a check.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long the [`BucketDefaults`] are used.
+/// How long cached [`BucketDefaults`] remain valid.
 const DEFAULTS_TTL: Duration = Duration::from_secs(60);
 /// Maximum size of a bucket setting, in bytes.
 const DOCUMENT_LEN_MAX: usize = 1 << 20;

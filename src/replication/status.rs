@@ -83,7 +83,7 @@ pub fn is_selected(bucket: &Bucket, key: &str, tags: &[(String, String)]) -> boo
     targets_of(bucket).any(|target| matching_rule(bucket, target, key, tags).is_some())
 }
 
-/// Checks that a rule covers a version that it matches, given its age and origin.
+/// Checks that a version's age and origin make it eligible under a matching rule.
 fn check_due(
     active: &ActiveRule,
     target: &RemoteTarget,

@@ -1,4 +1,4 @@
-//! The operations on foreign versions in which Sarsen and MinIO differ.
+//! Replica operations whose requests differ between Sarsen and MinIO.
 
 use http::{HeaderMap, HeaderValue, Method};
 use s3_types::{TagSet, TagTarget, parse_http_date};
