@@ -21,8 +21,10 @@ impl FormatLevel {
     pub const RANDOM_IDS: Self = Self(5);
     /// Adds standby sites, and the identity and missed changes of remote targets.
     pub const STANDBY: Self = Self(6);
+    /// Adds rate limits, object quotas and the other state that isolates tenants.
+    pub const TENANTS: Self = Self(7);
     /// The highest level that this release can read and write.
-    pub const NEWEST: Self = Self(6);
+    pub const NEWEST: Self = Self(7);
 
     /// Whether this is [`Self::INITIAL`].
     pub fn is_initial(&self) -> bool {
