@@ -71,7 +71,7 @@ pub use heal_watermarks::HealWatermarks;
 #[cfg(any(test, feature = "memory"))]
 pub use memory::{Fault, MemoryDrive};
 pub use queue_entry::{
-    ChangeId, QueueEntry, QueueEntryId, QueuePage, QueueRead, QueueScan, QueueWrite,
+    ChangeId, QueueEntry, QueueEntryId, QueueEntryKind, QueuePage, QueueRead, QueueScan, QueueWrite,
 };
 pub use record_key::{KeySpace, RecordKey};
 #[cfg(any(test, feature = "suite"))]

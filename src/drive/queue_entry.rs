@@ -9,6 +9,7 @@ use bytes::Bytes;
 use types::{SequenceNumber, Slot, Timestamp};
 
 use crate::api::Fence;
+use crate::format_level::FormatLevel;
 
 /// Identifies the record that a queue entry was committed with. The changes of one key sort by
 /// their sequence number.
@@ -32,13 +33,59 @@ pub struct QueueEntryId {
     pub target: u64,
     /// Wall-clock time of the change. Not used for ordering.
     pub queued_at: Timestamp,
-    /// Whether the entry stands for changes that did not fit in the target's backlog.
-    pub is_overflow_marker: bool,
+    /// The entry's role and owner.
+    pub kind: QueueEntryKind,
+}
+
+/// The role of a queue entry, and the owner whose limit it counts against.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum QueueEntryKind {
+    /// An entry to deliver. All such entries of a target share one limit.
+    Unowned,
+    /// Stands for changes that did not fit in the target's backlog.
+    OverflowMarker,
+    /// An entry to deliver.
+    Owned {
+        /// A hash of the owner's name.
+        owner: u64,
+        /// Distinguishes an entry that was stored again from its earlier copies.
+        nonce: u32,
+    },
+    /// An entry that its target kept refusing. It is not delivered.
+    DeadLetter {
+        /// A hash of the owner's name.
+        owner: u64,
+        /// Distinguishes the entry from its earlier copies.
+        nonce: u32,
+    },
 }
 
 impl QueueEntryId {
-    /// The length of the encoding in bytes.
-    pub const LEN: usize = 43;
+    /// The maximum length of the encoding in bytes.
+    pub const LEN_MAX: usize = 55;
+
+    /// Returns the hash of the owner's name, or 0 if the entry has no owner.
+    pub fn owner(&self) -> u64 {
+        match self.kind {
+            QueueEntryKind::Unowned | QueueEntryKind::OverflowMarker => 0,
+            QueueEntryKind::Owned { owner, .. } | QueueEntryKind::DeadLetter { owner, .. } => owner,
+        }
+    }
+
+    /// Returns whether the entry is a [`QueueEntryKind::DeadLetter`].
+    pub fn is_dead_letter(&self) -> bool {
+        matches!(self.kind, QueueEntryKind::DeadLetter { .. })
+    }
+
+    /// Returns the format level of a drive that stores this ID.
+    pub(crate) fn format_level(&self) -> FormatLevel {
+        match self.kind {
+            QueueEntryKind::Unowned | QueueEntryKind::OverflowMarker => FormatLevel::DATA_SERVICES,
+            QueueEntryKind::Owned { .. } | QueueEntryKind::DeadLetter { .. } => {
+                FormatLevel::TENANTS
+            }
+        }
+    }
 
     /// Returns the lowest ID of a change.
     pub fn first_of(change: ChangeId) -> Self {
@@ -46,7 +93,7 @@ impl QueueEntryId {
             change,
             target: 0,
             queued_at: Timestamp::from_millis(0),
-            is_overflow_marker: false,
+            kind: QueueEntryKind::Unowned,
         }
     }
 
@@ -62,28 +109,59 @@ impl QueueEntryId {
     /// Encodes the ID, so that encodings sort like IDs. Integers are big endian.
     ///
     /// ```text
-    /// slot (2) ‖ key hash (8) ‖ seq (16) ‖ target (8) ‖ queued at (8) ‖ overflow marker (1)
+    /// slot (2) ‖ key hash (8) ‖ seq (16) ‖ target (8) ‖ queued at (8) ‖ kind (1)
+    /// kinds 2 and 3 continue with: owner (8) ‖ nonce (4)
     /// ```
-    pub fn to_bytes(self) -> [u8; Self::LEN] {
-        let mut bytes = [0; Self::LEN];
-        bytes[..2].copy_from_slice(&self.change.slot.number().to_be_bytes());
-        bytes[2..10].copy_from_slice(&self.change.key_hash.to_be_bytes());
-        bytes[10..26].copy_from_slice(&self.change.seq.to_bytes());
-        bytes[26..34].copy_from_slice(&self.target.to_be_bytes());
-        bytes[34..42].copy_from_slice(&self.queued_at.as_millis().to_be_bytes());
-        bytes[42] = self.is_overflow_marker.into();
+    pub fn to_bytes(self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(Self::LEN_MAX);
+        bytes.extend(self.change.slot.number().to_be_bytes());
+        bytes.extend(self.change.key_hash.to_be_bytes());
+        bytes.extend(self.change.seq.to_bytes());
+        bytes.extend(self.target.to_be_bytes());
+        bytes.extend(self.queued_at.as_millis().to_be_bytes());
+        match self.kind {
+            QueueEntryKind::Unowned => bytes.push(0),
+            QueueEntryKind::OverflowMarker => bytes.push(1),
+            QueueEntryKind::Owned { owner, nonce }
+            | QueueEntryKind::DeadLetter { owner, nonce } => {
+                bytes.push(if self.is_dead_letter() { 3 } else { 2 });
+                bytes.extend(owner.to_be_bytes());
+                bytes.extend(nonce.to_be_bytes());
+            }
+        }
         bytes
     }
 
     /// Parses an encoded ID. Returns `None` if it is malformed.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (id, rest) = Self::parse_prefix(bytes)?;
+        rest.is_empty().then_some(id)
+    }
+
+    /// Parses the ID at the start of `bytes`, and also returns the remaining bytes.
+    pub(crate) fn parse_prefix(bytes: &[u8]) -> Option<(Self, &[u8])> {
         let (slot, rest) = bytes.split_first_chunk()?;
         let (key_hash, rest) = rest.split_first_chunk()?;
         let (seq, rest) = rest.split_first_chunk()?;
         let (target, rest) = rest.split_first_chunk()?;
         let (queued_at, rest) = rest.split_first_chunk()?;
         let slot = u16::from_be_bytes(*slot);
-        (slot < Slot::COUNT && matches!(rest, [0 | 1])).then(|| Self {
+        let (kind, rest) = match rest.split_first()? {
+            (0, rest) => (QueueEntryKind::Unowned, rest),
+            (1, rest) => (QueueEntryKind::OverflowMarker, rest),
+            (code, rest) => {
+                let (owner, rest) = rest.split_first_chunk()?;
+                let (nonce, rest) = rest.split_first_chunk()?;
+                let owner = u64::from_be_bytes(*owner);
+                let nonce = u32::from_be_bytes(*nonce);
+                match code {
+                    2 => (QueueEntryKind::Owned { owner, nonce }, rest),
+                    3 => (QueueEntryKind::DeadLetter { owner, nonce }, rest),
+                    _ => return None,
+                }
+            }
+        };
+        let id = (slot < Slot::COUNT).then(|| Self {
             change: ChangeId {
                 slot: Slot::new(slot),
                 key_hash: u64::from_be_bytes(*key_hash),
@@ -91,8 +169,9 @@ impl QueueEntryId {
             },
             target: u64::from_be_bytes(*target),
             queued_at: Timestamp::from_millis(u64::from_be_bytes(*queued_at)),
-            is_overflow_marker: rest == [1],
-        })
+            kind,
+        })?;
+        Some((id, rest))
     }
 }
 
@@ -160,27 +239,64 @@ mod tests {
 
     use super::*;
 
+    const KINDS: [QueueEntryKind; 5] = [
+        QueueEntryKind::Unowned,
+        QueueEntryKind::OverflowMarker,
+        QueueEntryKind::Owned {
+            owner: 1,
+            nonce: 256,
+        },
+        QueueEntryKind::Owned {
+            owner: 256,
+            nonce: 1,
+        },
+        QueueEntryKind::DeadLetter { owner: 1, nonce: 2 },
+    ];
+
+    #[test]
+    fn kinds_keep_their_encodings_and_levels() {
+        let expected: [(&[u8], _); 5] = [
+            (&[0], 4),
+            (&[1], 4),
+            (&[2, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 1, 0], 7),
+            (&[2, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 1], 7),
+            (&[3, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 2], 7),
+        ];
+        for (kind, expected) in KINDS.into_iter().zip(expected) {
+            let id = QueueEntryId {
+                kind,
+                ..QueueEntryId::first_of_key(Slot::new(0), 0)
+            };
+            assert_eq!((&id.to_bytes()[42..], id.format_level().0), expected);
+        }
+    }
+
     #[test]
     fn encodings_round_trip_and_sort_like_ids() {
-        let id = |bits: u16| {
+        let id = |bits: u16, kind| {
             let field = |bit: u16| if bits >> bit & 1 == 1 { 256 } else { 1 };
             QueueEntryId {
                 change: ChangeId {
-                    slot: Slot::new(field(5)),
-                    key_hash: field(4).into(),
-                    seq: SequenceNumber::new(Epoch::new(0, 1), field(3).into()),
+                    slot: Slot::new(field(4)),
+                    key_hash: field(3).into(),
+                    seq: SequenceNumber::new(Epoch::new(0, 1), field(2).into()),
                 },
-                target: field(2).into(),
-                queued_at: Timestamp::from_millis(field(1).into()),
-                is_overflow_marker: bits & 1 == 1,
+                target: field(1).into(),
+                queued_at: Timestamp::from_millis(field(0).into()),
+                kind,
             }
         };
-        let ids: Vec<_> = (0..64).map(id).collect();
+        let ids: Vec<_> = (0..32)
+            .flat_map(|bits| KINDS.map(|kind| id(bits, kind)))
+            .collect();
         assert!(ids.is_sorted() && ids.is_sorted_by_key(|id| id.to_bytes()));
         for id in ids {
             assert_eq!(QueueEntryId::from_bytes(&id.to_bytes()), Some(id));
             assert_eq!(QueueEntryId::from_bytes(&id.to_bytes()[1..]), None);
         }
-        assert_eq!(QueueEntryId::from_bytes(&[0xff; QueueEntryId::LEN]), None);
+        assert_eq!(
+            QueueEntryId::from_bytes(&[0xff; QueueEntryId::LEN_MAX]),
+            None
+        );
     }
 }

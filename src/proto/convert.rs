@@ -218,7 +218,7 @@ convert! { Slot, u32, |slot| slot.number().into(), |number| codec::decode_slot(n
 convert! { Fence, proto::Fence, |fence| (*fence).into(), |fence| codec::decode_fence(fence) }
 convert! {
     QueueEntryId, Bytes,
-    |id| Bytes::copy_from_slice(&id.to_bytes()),
+    |id| id.to_bytes().into(),
     |bytes| Self::from_bytes(&bytes)
 }
 convert! {

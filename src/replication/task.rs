@@ -98,6 +98,7 @@ impl QueueRules for ReplicationRules {
             };
             Some(NewEntry {
                 target: TargetId(target.id),
+                owner: None,
                 payload: serde_json::to_vec(&task).ok()?.into(),
                 limit: limit_for(task.cause, change.context.origin, self.entries_max),
             })

@@ -103,8 +103,9 @@ pub use protocol::heal::{
 pub use protocol::preconditions::{EtagPattern, Preconditions};
 pub use protocol::queue::{
     BacklogLimit, Change, ChangeKind, ChangeOrigin, CurrentVersion, DeliveryLimits,
-    DeliveryOutcome, EventContext, NewEntry, QueueConsumer, QueueProgress, QueueRules, QueuedEntry,
-    TargetId, TargetStats, WhenFull,
+    DeliveryOutcome, EventContext, ListedQueueEntry, NewEntry, PayloadSummary, QueueAction,
+    QueueConsumer, QueueProgress, QueueReport, QueueRules, QueueSelection, QueuedEntry, TargetId,
+    TargetStats, WhenFull,
 };
 pub use protocol::transport::{ForwardError, ForwardFuture, ForwardTransport, NoPeers};
 pub use protocol::write::{

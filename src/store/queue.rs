@@ -1,18 +1,21 @@
 //! The durable queue: delivers the entries that were committed together with changes
 //! (`docs/internals/event-queue.md`).
 
+mod dead_letters;
 mod delivery;
 mod drives;
+mod manage;
 mod supervisor;
 pub(crate) mod sync;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use drive::QueueEntryId;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join4};
 use placement::Location;
 use quorum::{ProtocolRule, is_rule_disabled};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
 use types::Slot;
 
 use crate::pools::{KeySets, Pools};
@@ -29,6 +32,13 @@ pub(crate) struct DurableQueue {
     /// Held for a set while its entries are scanned or removed. A scan would otherwise load an entry
     /// again that was delivered meanwhile.
     set_locks: Vec<Mutex<()>>,
+    /// Held while entries get new IDs, and while an operator's action could miss them for that
+    /// reason. It is taken before the lock of a set.
+    rewrite_lock: Mutex<()>,
+    /// The number of attempts to give entries new IDs.
+    rewrites: AtomicU64,
+    /// Notified when an entry is due to become a dead letter.
+    refusals: Notify,
 }
 
 /// Releases the consumers when the queue stops, because they usually refer to the store.
@@ -51,6 +61,9 @@ impl DurableQueue {
             pools: Arc::clone(pools),
             backlog,
             set_locks: sets.iter().map(|_| Mutex::new(())).collect(),
+            rewrite_lock: Mutex::new(()),
+            rewrites: AtomicU64::new(0),
+            refusals: Notify::new(),
         }
     }
 
@@ -58,7 +71,13 @@ impl DurableQueue {
     pub(crate) async fn run(self: Arc<Self>) {
         let _consumers = ConsumersGuard(Arc::clone(&self.backlog));
         let sets = join_all(self.sets.iter().map(|set| self.maintain_set(set)));
-        join(sets, join(self.run_deliveries(), self.supervise_targets())).await;
+        join4(
+            sets,
+            self.run_deliveries(),
+            self.supervise_targets(),
+            self.collect_dead_letters(),
+        )
+        .await;
     }
 
     /// Returns the sets that may store an entry. The last is its home: the set of the pool that owns
@@ -128,14 +147,14 @@ impl DurableQueue {
         }
     }
 
-    /// Removes the pending entries of a target. Returns their number, and the slots in which none
+    /// Removes all entries of a target. Returns their number, and the slots in which none
     /// can remain. The overflow markers stay, unless the target has been removed.
     pub(crate) async fn purge(&self, target: TargetId, is_removed: bool) -> (u64, SlotMask) {
         let (purged, slots) = {
             let mut state = self.backlog.state.lock();
             let slots = self.loaded_slots(&state).collect();
             let backlog = state.target(target);
-            let purged = backlog.len();
+            let purged = backlog.len() + backlog.snapshot().dead_letters;
             backlog.stats.dropped += purged;
             for id in backlog.ids(is_removed) {
                 self.remove_entry(&mut state, id);

@@ -90,12 +90,8 @@ pub(super) fn parse_usage(value: &[u8]) -> UsageCounters {
 }
 
 /// Returns the index key of a queue entry.
-pub(super) fn queue_key(id: QueueEntryId) -> [u8; QUEUE_PREFIX.len() + QueueEntryId::LEN] {
-    let mut key = [0; QUEUE_PREFIX.len() + QueueEntryId::LEN];
-    let (prefix, encoded) = key.split_at_mut(QUEUE_PREFIX.len());
-    prefix.copy_from_slice(&QUEUE_PREFIX);
-    encoded.copy_from_slice(&id.to_bytes());
-    key
+pub(super) fn queue_key(id: QueueEntryId) -> Vec<u8> {
+    [&QUEUE_PREFIX[..], &id.to_bytes()].concat()
 }
 
 /// Encodes the body of a queue entry for the index.

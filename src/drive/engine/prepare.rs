@@ -14,7 +14,6 @@ use super::queue::MovedRecord;
 use super::shared::ReadExtent;
 use super::tree::{encode_descending, is_record_of};
 use crate::api::{Commit, Discard, Error, Fence, MetaWrite, NO_SHARD, Record, WatermarkUpdate};
-use crate::format_level::FormatLevel;
 use crate::index::ReadMode;
 use crate::record_key::{KeySpace, RecordKey};
 
@@ -95,8 +94,8 @@ impl Committer {
             return Err(Error::Full);
         }
         self.shared.root.raise_level(record.format_level())?;
-        if !queued.is_empty() {
-            self.shared.root.raise_level(FormatLevel::DATA_SERVICES)?;
+        if let Some(level) = queued.iter().map(|it| it.id.format_level()).max() {
+            self.shared.root.raise_level(level)?;
         }
         let seq = record.header.seq;
         let hash = self.shared.run_keys.filter_hash(record_key.as_bytes());

@@ -26,7 +26,7 @@ const MALFORMED: Error = Error::Corrupt("malformed index entry");
 /// Returns an upper bound on the size of the log entry for these changes.
 pub(super) fn max_encoded_len(insert: &[QueueEntry], removals: usize) -> usize {
     let bodies: usize = insert.iter().map(|entry| entry.body.len()).sum();
-    LOG_ENTRY_OVERHEAD + bodies + (insert.len() + removals) * (QueueEntryId::LEN + 4)
+    LOG_ENTRY_OVERHEAD + bodies + (insert.len() + removals) * (QueueEntryId::LEN_MAX + 4)
 }
 
 /// Passes each change in the plaintext of a log entry to `apply`, as an index key and value.
@@ -37,7 +37,8 @@ pub(super) fn decode_changes(
 ) -> Option<()> {
     let mut fields = FieldReader(plaintext);
     while !fields.0.is_empty() {
-        let id = QueueEntryId::from_bytes(fields.bytes(QueueEntryId::LEN)?)?;
+        let (id, rest) = QueueEntryId::parse_prefix(fields.0)?;
+        fields.0 = rest;
         let body = match fields.u32()? {
             REMOVED => None,
             len => Some(fields.bytes(usize::try_from(len).ok()?)?),
@@ -60,7 +61,11 @@ impl Committer {
         if space < LogSpace::Low || space == LogSpace::Low && !write.insert.is_empty() {
             return Err(Error::Full);
         }
-        self.shared.root.raise_level(FormatLevel::DATA_SERVICES)?;
+        let ids = write.insert.iter().map(|it| &it.id).chain(&write.remove);
+        let level = ids
+            .map(QueueEntryId::format_level)
+            .fold(FormatLevel::DATA_SERVICES, Ord::max);
+        self.shared.root.raise_level(level)?;
         self.put_queue_changes(&write.insert, &write.remove);
         Ok(())
     }

@@ -14,10 +14,9 @@ fn entry(slot: u16, sequence: u64, target: u64) -> QueueEntry {
         seq: seq_at(sequence),
     };
     let id = QueueEntryId {
-        change,
         target,
         queued_at: Timestamp::from_millis(9),
-        is_overflow_marker: false,
+        ..QueueEntryId::first_of(change)
     };
     let body = format!("{slot} {sequence} {target}").into();
     QueueEntry { id, body }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drive::{ChangeId, QueueEntry, QueueEntryId, QueueRead, RecordKey};
+use drive::{ChangeId, QueueEntry, QueueEntryId, QueueEntryKind, QueueRead, RecordKey};
 use futures_util::future::join_all;
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use tokio::time::timeout;
@@ -187,12 +187,13 @@ impl ErasureSet {
                 ChangeKind::DeleteMarkerCreated | ChangeKind::VersionDeleted
             );
         for entry in new {
+            let owner = entry.owner.filter(|_| self.supports_queue_owners());
             let (limit, mut state) = (entry.limit, self.backlog.state.lock());
             let backlog = state.target(entry.target);
-            // One bucket must not stop the writes of the others that share its target.
-            let has_small_share = backlog.has_small_share(record_key.bucket(), limit.entries_max);
-            let factor = 1 + u64::from(may_use_reserve) + 2 * u64::from(has_small_share);
-            let is_full = backlog.len() >= limit.entries_max.saturating_mul(factor);
+            let is_full =
+                !backlog
+                    .owners
+                    .has_room(owner.unwrap_or(0), limit.entries_max, may_use_reserve);
             if is_full && limit.when_full == WhenFull::Refuse {
                 backlog.stats.refused += 1;
                 return Err(QUEUE_FULL);
@@ -209,7 +210,11 @@ impl ErasureSet {
                 change: change_id,
                 target: entry.target.0,
                 queued_at: change.context.time.unwrap_or(change.header.modified),
-                is_overflow_marker: is_full,
+                kind: match owner {
+                    _ if is_full => QueueEntryKind::OverflowMarker,
+                    Some(owner) => QueueEntryKind::Owned { owner, nonce: 0 },
+                    None => QueueEntryKind::Unowned,
+                },
             };
             let body = encode_body(record_key, if is_full { &[] } else { &entry.payload });
             admitted.entries.push(QueueEntry { id, body });

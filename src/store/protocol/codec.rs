@@ -13,7 +13,10 @@ use crate::protocol::heal::{
 };
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::protocol::preconditions::{EtagPattern, Preconditions};
-use crate::protocol::queue::{ChangeOrigin, EventContext, TargetId, TargetStats};
+use crate::protocol::queue::{
+    ChangeOrigin, EventContext, ListedQueueEntry, QueueAction, QueueReport, QueueSelection,
+    TargetId, TargetStats,
+};
 use crate::protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, MetadataUpdate, NewUpload, Part, PutOutput,
     RetentionChange, Versioning,
@@ -50,6 +53,8 @@ convert_oneof!(ForwardedRequest => pb::ForwardRequest, pb::forward_request::Kind
     ListUnhealedKeys(start) => ListUnhealedKeys(start),
     GetQueueStats => GetQueueStats(Empty {}),
     PurgeQueue(target) => PurgeQueue(target),
+    ManageQueue(action, selection, slots) =>
+        ManageQueue(pb::ManageQueue { action, selection, slots }),
 });
 convert_oneof!(KeyOp => pb::KeyOperation, pb::key_operation::Kind {
     Put(staged) => Put(staged),
@@ -129,6 +134,7 @@ convert_oneof!(ForwardedResponse => pb::Output, pb::output::Kind {
     Expired(is_unfinished) => ExpiryUnfinished(is_unfinished),
     QueueStats(targets) => QueueStats(pb::QueueStats { targets }),
     PurgedQueue { entries, slots } => PurgedQueue(pb::PurgedQueue { entries, slots }),
+    QueueReport(report, slots) => QueueReport(pb::SlotQueueReport { report, slots }),
 });
 convert_struct!(PutOutput => pb::PutOutput { version, etag, seq, checksums });
 convert_struct!(DeleteOutput => pb::DeleteOutput { version, marker });
@@ -138,7 +144,13 @@ convert_struct!(KeyHealReport => pb::HealReport {
 });
 convert_struct!(TargetStats => pb::TargetStats {
     target, name, pending, oldest, delivered, failed, rejected, dropped, refused, is_unavailable,
-    last_error,
+    last_error, dead_letters, owner_pending_max, shared,
+});
+convert_enum!(QueueAction => pb::QueueAction { List, Retry, Purge });
+convert_struct!(QueueSelection => pb::QueueSelection { target, bucket, only_dead_letters });
+convert_struct!(QueueReport => pb::QueueReport { changed, listed });
+convert_struct!(ListedQueueEntry => pb::ListedQueueEntry {
+    queued_at, bucket, key, event, is_dead_letter,
 });
 convert_struct!(DriveCoverage => pb::DriveCoverage { drive, slots });
 convert_struct!(VerifiedDrive => pb::VerifiedDrive { set, drive_index, membership_epoch });

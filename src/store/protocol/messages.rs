@@ -13,7 +13,9 @@ use crate::encoding::block::EncodedBlock;
 use crate::error::Error;
 use crate::protocol::heal::{DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution};
 use crate::protocol::preconditions::Preconditions;
-use crate::protocol::queue::{EventContext, TargetId, TargetStats};
+use crate::protocol::queue::{
+    EventContext, QueueAction, QueueReport, QueueSelection, TargetId, TargetStats,
+};
 use crate::protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, MetadataUpdate, NewUpload, PutOutput,
     StagedData, Versioning, WriteParams,
@@ -42,6 +44,8 @@ pub(crate) enum ForwardedRequest {
     GetQueueStats,
     /// Remove the node's queue entries for a target.
     PurgeQueue(TargetId),
+    /// Apply an action to the selected queue entries in these slots.
+    ManageQueue(QueueAction, QueueSelection, SlotMask),
 }
 
 /// An operation that only the key's leaseholder may perform.
@@ -116,6 +120,8 @@ pub(crate) enum ForwardedResponse {
     /// Whether lifecycle rules require more changes to the key.
     Expired(bool),
     QueueStats(Vec<TargetStats>),
+    /// The result of a queue action, and the slots in which it is finished.
+    QueueReport(QueueReport, SlotMask),
     /// The number of purged queue entries, and the slots in which none remain.
     PurgedQueue {
         entries: u64,

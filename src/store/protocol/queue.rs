@@ -123,9 +123,8 @@ pub enum WhenFull {
 /// The bound on a target's backlog.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BacklogLimit {
-    /// The number of pending entries at which the backlog of one node is full. Deletions may use
-    /// twice as many, unless a lifecycle rule causes them. A bucket with fewer entries than a tenth
-    /// of the limit may exceed both bounds by twice the limit.
+    /// The number of pending entries at which one owner's backlog on one node is full. Deletions
+    /// may use twice as many, unless a lifecycle rule causes them.
     pub entries_max: u64,
     /// What happens to further changes.
     pub when_full: WhenFull,
@@ -136,6 +135,9 @@ pub struct BacklogLimit {
 pub struct NewEntry {
     /// The target to deliver it to.
     pub target: TargetId,
+    /// A hash of the owner whose limit the entry counts against. The entries without an owner
+    /// share one limit.
+    pub owner: Option<u64>,
     /// The content for the consumer, at most 64 KiB. It is stored on every drive of the set, and
     /// outlives the object and its bucket.
     pub payload: Bytes,
@@ -160,6 +162,11 @@ pub trait QueueRules: Send + Sync + 'static {
 
     /// Reports a committed change. This is best effort: it is skipped if the request ends first.
     fn on_committed(&self, _change: &Change<'_>) {}
+
+    /// Describes a payload for operators. Returns `None` if other rules created it.
+    fn summarize(&self, _target: TargetId, _payload: &[u8]) -> Option<PayloadSummary> {
+        None
+    }
 
     /// Returns the name of a target, or `None` if it is not configured. The entries of a target
     /// that no rules name are removed.
@@ -190,6 +197,9 @@ pub enum DeliveryOutcome {
     Unavailable(String),
     /// This entry failed and is tried again later. Only the later entries of its key wait.
     Retry(String),
+    /// Like `Retry`, but the target objects to this particular entry. If that repeats, the entry
+    /// becomes a dead letter.
+    Refused(String),
     /// The entry can never be delivered. It is removed.
     Rejected(String),
 }
@@ -208,6 +218,12 @@ pub trait QueueConsumer: Send + Sync + 'static {
     /// Returns the limits for calls of [`Self::deliver`].
     fn limits(&self) -> DeliveryLimits;
 
+    /// Returns how many dead letters one owner may have on one node. Further refused entries stay
+    /// in the backlog.
+    fn dead_letters_max(&self) -> u64 {
+        0
+    }
+
     /// Delivers entries and returns their outcomes in the same order. An entry without one is
     /// retried.
     ///
@@ -219,6 +235,71 @@ pub trait QueueConsumer: Send + Sync + 'static {
     fn handle_overflow(&self) -> BoxFuture<'_, bool> {
         Box::pin(ready(true))
     }
+}
+
+/// What a payload reports.
+#[derive(Debug, Clone, Default)]
+pub struct PayloadSummary {
+    /// The name of the bucket, which may have been deleted since.
+    pub bucket: String,
+    /// The type of the event.
+    pub event: String,
+}
+
+/// An operator's action on queue entries.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum QueueAction {
+    /// Returns the entries, until the report [is truncated](QueueReport::is_truncated).
+    List,
+    /// Returns dead letters to the backlog, even beyond its limit.
+    Retry,
+    /// Removes the entries. They count as dropped.
+    Purge,
+}
+
+/// Selects pending entries and dead letters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QueueSelection {
+    /// Their target.
+    pub target: TargetId,
+    /// Their [`PayloadSummary::bucket`], or `None` for all buckets.
+    pub bucket: Option<String>,
+    /// Whether pending entries are left out.
+    pub only_dead_letters: bool,
+}
+
+/// The result of a [`QueueAction`].
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct QueueReport {
+    /// The number of retried or purged entries.
+    pub changed: u64,
+    /// The listed entries, in no particular order.
+    pub listed: Vec<ListedQueueEntry>,
+}
+
+impl QueueReport {
+    /// A listing stops once it has more entries than this.
+    pub const LISTED_MAX: usize = 1000;
+
+    /// Returns whether the listing may be incomplete.
+    pub fn is_truncated(&self) -> bool {
+        self.listed.len() > Self::LISTED_MAX
+    }
+}
+
+/// A pending entry or dead letter in a [`QueueReport`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedQueueEntry {
+    /// Wall-clock time of the change.
+    pub queued_at: Timestamp,
+    /// The name of the bucket.
+    pub bucket: String,
+    /// The object key.
+    pub key: String,
+    /// The type of the event.
+    pub event: String,
+    /// Whether the entry is a dead letter.
+    pub is_dead_letter: bool,
 }
 
 /// What one node has yet to deliver to some targets, at one instant.
@@ -243,6 +324,12 @@ pub struct TargetStats {
     pub pending: u64,
     /// When the oldest of them was queued, rounded down to a second.
     pub oldest: Option<Timestamp>,
+    /// The highest number of pending entries that one owner has on one node.
+    pub owner_pending_max: u64,
+    /// The pending entries and dead letters of all owners but the largest, on the fullest node.
+    pub shared: u64,
+    /// Entries that the target kept refusing. They are not pending.
+    pub dead_letters: u64,
     /// Entries that the target has acknowledged.
     pub delivered: u64,
     /// Failed attempts, which are repeated.
@@ -266,6 +353,9 @@ impl TargetStats {
             (self.target, self.name) = (other.target, other.name);
         }
         self.pending += other.pending;
+        self.owner_pending_max = self.owner_pending_max.max(other.owner_pending_max);
+        self.shared = self.shared.max(other.shared);
+        self.dead_letters += other.dead_letters;
         self.oldest = self.oldest.into_iter().chain(other.oldest).min();
         self.delivered += other.delivered;
         self.failed += other.failed;

@@ -77,7 +77,7 @@ impl DurableQueue {
     }
 
     /// Reads entries from the drives. Returns their bodies, and the entries that no longer exist.
-    async fn fetch_bodies(
+    pub(super) async fn fetch_bodies(
         &self,
         ids: Vec<QueueEntryId>,
     ) -> (BTreeMap<QueueEntryId, Bytes>, BTreeSet<QueueEntryId>) {
@@ -165,12 +165,17 @@ impl Delivery {
     fn apply_outcomes(&self) -> (Option<bool>, Vec<usize>) {
         let (now, mut state) = (Instant::now(), self.queue.backlog.state.lock());
         let (mut is_available, mut to_log) = (None, Vec::new());
-        for (index, ((id, entry), outcome)) in self.entries.iter().zip(&self.outcomes).enumerate() {
+        for (index, ((id, _), outcome)) in self.entries.iter().zip(&self.outcomes).enumerate() {
             if let Some(DeliveryOutcome::Delivered | DeliveryOutcome::Rejected(_)) = outcome {
                 self.queue.remove_entry(&mut state, *id);
             }
+            if let Some(DeliveryOutcome::Refused(_)) = outcome
+                && state.target(self.target).count_refusal(id)
+            {
+                state.refused.insert(*id);
+                self.queue.refusals.notify_one();
+            }
             let backlog = state.target(self.target);
-            backlog.learn_bucket(id, entry.body.as_ref());
             match outcome {
                 Some(DeliveryOutcome::Delivered) => backlog.stats.delivered += 1,
                 Some(DeliveryOutcome::Rejected(_)) => backlog.stats.rejected += 1,
@@ -179,7 +184,7 @@ impl Delivery {
             if let Some(reason) = failure_reason(outcome.as_ref()) {
                 backlog.stats.last_error = Some(reason.to_owned());
             }
-            if let Some(DeliveryOutcome::Retry(_)) | None = outcome {
+            if let Some(DeliveryOutcome::Retry(_) | DeliveryOutcome::Refused(_)) | None = outcome {
                 to_log.extend(backlog.retry_later(id, now).then_some(index));
                 continue;
             }
@@ -252,6 +257,7 @@ fn failure_reason(outcome: Option<&DeliveryOutcome>) -> Option<&str> {
         DeliveryOutcome::Delivered => None,
         DeliveryOutcome::Unavailable(reason)
         | DeliveryOutcome::Retry(reason)
+        | DeliveryOutcome::Refused(reason)
         | DeliveryOutcome::Rejected(reason) => Some(reason),
     }
 }

@@ -65,7 +65,7 @@ impl DurableQueue {
         }
     }
 
-    async fn lock_set(&self, set: &ErasureSet) -> Option<MutexGuard<'_, ()>> {
+    pub(super) async fn lock_set(&self, set: &ErasureSet) -> Option<MutexGuard<'_, ()>> {
         Some(self.set_locks.get(set.number)?.lock().await)
     }
 

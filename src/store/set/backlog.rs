@@ -3,6 +3,7 @@
 //! The drives are the durable copy. The backlog of a slot starts empty under each lease, and is
 //! complete for a set once that set has been loaded.
 
+mod owners;
 pub(crate) mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,6 +42,8 @@ pub(crate) struct BacklogState {
     pub(crate) targets: BTreeMap<TargetId, TargetBacklog>,
     /// By set number, the entries that are still to be removed from the drives.
     pub(crate) removals: BTreeMap<usize, BTreeSet<QueueEntryId>>,
+    /// The pending entries that are due to become dead letters.
+    pub(crate) refused: BTreeSet<QueueEntryId>,
 }
 
 /// The lease under which a slot's entries are known.
@@ -131,7 +134,7 @@ impl BacklogState {
         self.targets.entry(target).or_default()
     }
 
-    /// Returns whether an entry is waiting or in flight.
+    /// Returns whether an entry is waiting, in flight or a dead letter.
     pub(crate) fn is_pending(&self, id: &QueueEntryId) -> bool {
         let target = self.targets.get(&TargetId(id.target));
         target.is_some_and(|target| target.contains(id))
@@ -153,6 +156,12 @@ impl ErasureSet {
     pub(crate) fn supports_queue(&self) -> bool {
         let source = self.bucket_state.get();
         source.is_some_and(|it| it.format_level() >= FormatLevel::DATA_SERVICES)
+    }
+
+    /// Returns whether the cluster's format level allows entries with owners, and dead letters.
+    pub(crate) fn supports_queue_owners(&self) -> bool {
+        let source = self.bucket_state.get();
+        source.is_some_and(|it| it.format_level() >= FormatLevel::TENANTS)
     }
 
     /// Returns whether this process maintains queue entries on the drives.

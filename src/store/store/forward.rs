@@ -266,6 +266,10 @@ impl Store {
             Some(ForwardedRequest::GetQueueStats) => {
                 Ok(ForwardedResponse::QueueStats(self.queue.stats()))
             }
+            Some(ForwardedRequest::ManageQueue(action, selection, slots)) => {
+                let (report, slots) = Box::pin(self.queue.manage(action, &selection, slots)).await;
+                Ok(ForwardedResponse::QueueReport(report, slots))
+            }
             Some(ForwardedRequest::PurgeQueue(target)) => {
                 let (entries, slots) = Box::pin(self.queue.purge(target, false)).await;
                 Ok(ForwardedResponse::PurgedQueue { entries, slots })

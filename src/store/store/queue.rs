@@ -13,11 +13,14 @@ use types::{BucketId, ObjectKey};
 use crate::error::{Cause, Error};
 use crate::protocol::codec::decode_response;
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse};
-use crate::protocol::queue::{QueueConsumer, QueueProgress, QueueRules, TargetId, TargetStats};
+use crate::protocol::queue::{
+    QueueAction, QueueConsumer, QueueProgress, QueueReport, QueueRules, QueueSelection, TargetId,
+    TargetStats,
+};
 use crate::record::location::SlotMask;
 use crate::store::Store;
 
-/// How long a purge waits for slots that are changing their leaseholder.
+/// How long a purge or another action waits for slots that are changing their leaseholder.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
 const PURGE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
@@ -117,7 +120,7 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Removes the pending entries of a target on all nodes, and returns their number. They count
+    /// Removes all entries of a target on all nodes, and returns their number. They count
     /// as dropped.
     ///
     /// # Errors
@@ -148,6 +151,62 @@ impl<'a> Queue<'a> {
                 }
                 sleep(PURGE_RETRY_DELAY).await;
             }
+        })
+    }
+
+    /// Applies an action to the selected entries on all nodes.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if the leaseholder or the drives of some slots do not respond. The
+    /// action has taken effect in the others, and can be repeated.
+    pub fn manage(
+        self,
+        action: QueueAction,
+        selection: QueueSelection,
+    ) -> BoxFuture<'a, Result<QueueReport, Error>> {
+        Box::pin(async move {
+            let mut total = QueueReport::default();
+            if !self.store.sets.iter().any(|set| set.uses_queue()) {
+                return Ok(total);
+            }
+            if action == QueueAction::Purge
+                && selection.bucket.is_none()
+                && !selection.only_dead_letters
+            {
+                // This needs no entry to be read.
+                total.changed = self.purge(selection.target).await?;
+                return Ok(total);
+            }
+            let mut deadline = Instant::now() + PURGE_TIMEOUT;
+            let mut finished = SlotMask::default();
+            while !finished.is_all() && !total.is_truncated() {
+                let finished_before = finished;
+                let open = SlotMask::all().without(finished);
+                let remote = self.broadcast(ForwardedRequest::ManageQueue(
+                    action,
+                    selection.clone(),
+                    open,
+                ));
+                let ((report, slots), mut responses) =
+                    join(self.store.queue.manage(action, &selection, open), remote).await;
+                responses.push(ForwardedResponse::QueueReport(report, slots));
+                for response in responses {
+                    if let ForwardedResponse::QueueReport(report, slots) = response {
+                        total.changed += report.changed;
+                        total.listed.extend(report.listed);
+                        finished = finished.or(slots);
+                    }
+                }
+                if finished != finished_before {
+                    deadline = Instant::now() + PURGE_TIMEOUT;
+                } else if Instant::now() > deadline {
+                    return Err(Error::Unavailable(Cause::QueueNotLoaded));
+                } else {
+                    sleep(PURGE_RETRY_DELAY).await;
+                }
+            }
+            Ok(total)
         })
     }
 

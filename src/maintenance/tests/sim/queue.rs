@@ -61,6 +61,7 @@ impl QueueRules for QueueOracle {
         let mut events = self.events.lock();
         let entry = |target| NewEntry {
             target,
+            owner: None,
             payload: events.len().to_string().into(),
             limit: BacklogLimit {
                 entries_max: u64::MAX,

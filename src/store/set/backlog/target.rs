@@ -1,17 +1,17 @@
 //! The backlog of one target, and the schedule of its deliveries.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::QueueEntryId;
+use drive::{QueueEntryId, QueueEntryKind};
 use tokio::time::Instant;
-use types::{BucketId, Slot, Timestamp};
+use types::{Slot, Timestamp};
 
 use crate::protocol::queue::{DeliveryLimits, QueueConsumer, TargetStats};
-use crate::set::backlog::decode_body;
+use crate::set::backlog::owners::{OwnerLedger, RoundRobin};
 
 /// The total size of the bodies that stay in memory. Others are read from a drive for delivery.
 const CACHED_BYTES_MAX: usize = 16 << 20;
@@ -23,9 +23,8 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// The minimum time between two log lines about entries that did not fit.
 const OVERFLOW_LOG_INTERVAL: Duration = Duration::from_secs(60);
-
-/// A bucket with less than this fraction (1/N) of the limit is not the cause of a full backlog.
-const SMALL_SHARE_DIVISOR: u64 = 10;
+/// How often a target must refuse an entry under one lease before it becomes a dead letter.
+const REFUSALS_MAX: u32 = 5;
 
 /// A consumer and its limits.
 type Consumer = (Arc<dyn QueueConsumer>, DeliveryLimits);
@@ -42,12 +41,8 @@ pub(crate) struct PendingEntry {
     /// `None` unless it is cached.
     pub(crate) body: Option<Bytes>,
     pub(crate) attempts: u32,
-    /// `None` for an entry that a scan found, until a delivery of it has failed.
-    bucket: Option<BucketId>,
-}
-
-fn bucket_of(body: Option<&Bytes>) -> Option<BucketId> {
-    Some(decode_body(body?)?.0.bucket())
+    /// How many of those attempts the target refused.
+    refusals: u32,
 }
 
 /// Decreases a count, and removes it at zero.
@@ -92,12 +87,12 @@ pub(crate) struct TargetBacklog {
     markers: BTreeMap<QueueEntryId, OverflowMarker>,
     /// The number of entries by the second in which they were queued.
     by_second: BTreeMap<u64, u64>,
-    /// The number of entries by [`PendingEntry::bucket`].
-    by_bucket: BTreeMap<Option<BucketId>, u64>,
+    dead_letters: BTreeSet<QueueEntryId>,
+    pub(crate) owners: OwnerLedger,
     cached_bytes: usize,
     /// The keys that are in `ready`, in `delayed` or in flight.
     scheduled: BTreeSet<KeyId>,
-    ready: VecDeque<KeyId>,
+    ready: RoundRobin<KeyId>,
     delayed: BTreeSet<(Instant, KeyId)>,
     pause: Option<Pause>,
     /// The number of entries that did not fit since `overflow_logged_at`.
@@ -111,40 +106,54 @@ pub(crate) struct TargetBacklog {
 }
 
 impl TargetBacklog {
-    /// Returns the number of entries, without overflow markers.
+    /// Returns the number of entries, without overflow markers and dead letters.
     pub(crate) fn len(&self) -> u64 {
         self.entries.len() as u64
     }
 
-    /// Returns whether a bucket has few entries compared with the limit, even if all entries of
-    /// unknown buckets are its own.
-    pub(crate) fn has_small_share(&self, bucket: BucketId, entries_max: u64) -> bool {
-        let count = |bucket| self.by_bucket.get(&bucket).copied().unwrap_or(0);
-        count(Some(bucket)) + count(None) < entries_max / SMALL_SHARE_DIVISOR
+    /// Returns the IDs of a slot's pending entries and dead letters.
+    pub(crate) fn ids_in(&self, slot: Slot) -> impl Iterator<Item = QueueEntryId> {
+        let dead_letters = self
+            .dead_letters
+            .range(QueueEntryId::first_of_key(slot, 0)..);
+        let dead_letters = dead_letters.take_while(move |id| id.change.slot == slot);
+        in_slot(&self.entries, slot)
+            .map(|(id, _)| id)
+            .chain(dead_letters)
+            .copied()
     }
 
-    /// Records the bucket of an entry whose body has been read.
-    pub(crate) fn learn_bucket(&mut self, id: &QueueEntryId, body: Option<&Bytes>) {
-        if let Some(entry) = self.entries.get_mut(id).filter(|it| it.bucket.is_none()) {
-            entry.bucket = bucket_of(body);
-            decrement(&mut self.by_bucket, None);
-            *self.by_bucket.entry(entry.bucket).or_default() += 1;
-        }
+    /// Counts a refusal of an entry. Returns whether it is due to become a dead letter.
+    pub(crate) fn count_refusal(&mut self, id: &QueueEntryId) -> bool {
+        self.entries.get_mut(id).is_some_and(|entry| {
+            entry.refusals = entry.refusals.saturating_add(1);
+            entry.refusals >= REFUSALS_MAX
+        })
     }
 
     pub(crate) fn contains(&self, id: &QueueEntryId) -> bool {
-        self.entries.contains_key(id) || self.markers.contains_key(id)
+        self.entries.contains_key(id)
+            || self.markers.contains_key(id)
+            || self.dead_letters.contains(id)
     }
 
-    /// Returns the IDs of all entries, with or without the overflow markers.
+    /// Returns the IDs of all entries and dead letters, with or without the overflow markers.
     pub(crate) fn ids(&self, with_markers: bool) -> Vec<QueueEntryId> {
         let markers = self.markers.keys().filter(|_| with_markers);
-        self.entries.keys().chain(markers).copied().collect()
+        self.entries
+            .keys()
+            .chain(&self.dead_letters)
+            .chain(markers)
+            .copied()
+            .collect()
     }
 
-    /// Returns whether there are no entries, markers or running deliveries.
+    /// Returns whether there are no entries, dead letters, markers or running deliveries.
     pub(crate) fn is_idle(&self) -> bool {
-        self.entries.is_empty() && self.markers.is_empty() && self.calls == 0
+        self.entries.is_empty()
+            && self.markers.is_empty()
+            && self.dead_letters.is_empty()
+            && self.calls == 0
     }
 
     /// Returns the statistics, without the target's ID and name.
@@ -152,6 +161,9 @@ impl TargetBacklog {
         let oldest = self.by_second.keys().next();
         TargetStats {
             pending: self.len(),
+            owner_pending_max: self.owners.pending_max(),
+            shared: self.owners.shared(),
+            dead_letters: self.dead_letters.len() as u64,
             oldest: oldest.map(|second| Timestamp::from_millis(second * 1000)),
             is_unavailable: self.pause.is_some(),
             ..self.stats.clone()
@@ -160,17 +172,20 @@ impl TargetBacklog {
 
     /// Adds an entry or marker. It has no body if it was found by a scan.
     pub(super) fn insert(&mut self, id: QueueEntryId, body: Option<Bytes>) {
-        if id.is_overflow_marker {
+        if id.kind == QueueEntryKind::OverflowMarker {
             self.markers.entry(id).or_default().is_loaded |= body.is_none();
+        } else if id.is_dead_letter() {
+            if self.dead_letters.insert(id) {
+                self.owners.add(&id);
+            }
         } else if !self.entries.contains_key(&id) {
-            let bucket = bucket_of(body.as_ref());
-            *self.by_bucket.entry(bucket).or_default() += 1;
+            self.owners.add(&id);
             let body = body.filter(|body| self.cached_bytes + body.len() <= CACHED_BYTES_MAX);
             self.cached_bytes += body.as_ref().map_or(0, Bytes::len);
             let entry = PendingEntry {
                 body,
                 attempts: 0,
-                bucket,
+                refusals: 0,
             };
             self.entries.insert(id, entry);
             let second = id.queued_at.as_millis() / 1000;
@@ -183,15 +198,18 @@ impl TargetBacklog {
     pub(crate) fn remove(&mut self, id: &QueueEntryId) {
         let Some(entry) = self.entries.remove(id) else {
             self.markers.remove(id);
+            if self.dead_letters.remove(id) {
+                self.owners.remove(id);
+            }
             return;
         };
         self.cached_bytes -= entry.body.map_or(0, |body| body.len());
         decrement(&mut self.by_second, id.queued_at.as_millis() / 1000);
-        decrement(&mut self.by_bucket, entry.bucket);
+        self.owners.remove(id);
     }
 
     pub(super) fn forget_slot(&mut self, slot: Slot) {
-        let ids = in_slot(&self.entries, slot).map(|(id, _)| *id);
+        let ids = self.ids_in(slot);
         let markers = in_slot(&self.markers, slot).map(|(id, _)| *id);
         let ids: Vec<_> = ids.chain(markers).collect();
         ids.iter().for_each(|id| self.remove(id));
@@ -206,7 +224,7 @@ impl TargetBacklog {
 
     fn schedule(&mut self, key: KeyId) {
         if self.scheduled.insert(key) {
-            self.ready.push_back(key);
+            self.release(key);
         }
     }
 
@@ -237,11 +255,15 @@ impl TargetBacklog {
         if self.ready.len() + self.delayed.len() <= 2 * self.entries.len() {
             return;
         }
-        let delayed = std::mem::take(&mut self.delayed).into_iter();
-        for key in std::mem::take(&mut self.ready)
-            .into_iter()
-            .chain(delayed.map(|it| it.1))
-        {
+        let mut ready = std::mem::take(&mut self.ready);
+        while let Some(key) = ready.pop() {
+            self.release(key);
+        }
+        self.end_delays();
+    }
+
+    fn end_delays(&mut self) {
+        for (_, key) in std::mem::take(&mut self.delayed) {
             self.release(key);
         }
     }
@@ -249,8 +271,7 @@ impl TargetBacklog {
     /// Replaces the consumer and returns its predecessor, whose pauses and delays end.
     pub(crate) fn set_consumer(&mut self, consumer: Option<Consumer>) -> Option<Consumer> {
         self.pause = None;
-        let delayed = std::mem::take(&mut self.delayed).into_iter();
-        self.ready.extend(delayed.map(|(_, key)| key));
+        self.end_delays();
         std::mem::replace(&mut self.consumer, consumer)
     }
 
@@ -265,7 +286,7 @@ impl TargetBacklog {
     ) -> Option<Vec<(QueueEntryId, PendingEntry)>> {
         while let Some(&(_, key)) = self.delayed.first().filter(|(due, _)| *due <= now) {
             self.delayed.pop_first();
-            self.ready.push_back(key);
+            self.release(key);
         }
         let (_, limits) = self.consumer.as_ref()?;
         if self.calls >= limits.concurrency.max(1) || self.pause.is_some_and(|it| now < it.until) {
@@ -273,7 +294,7 @@ impl TargetBacklog {
         }
         let (batch_len, mut batch) = (limits.batch_len.max(1), Vec::new());
         while batch.len() < batch_len
-            && let Some(key) = self.ready.pop_front()
+            && let Some(key) = self.ready.pop()
         {
             match self.first_entry(key).filter(|(id, _)| is_deliverable(id)) {
                 Some((id, entry)) => batch.push((*id, entry.clone())),
@@ -304,7 +325,7 @@ impl TargetBacklog {
 
     fn release(&mut self, key: KeyId) {
         match self.first_entry(key) {
-            Some(_) => self.ready.push_back(key),
+            Some((id, _)) => self.ready.push(id.owner(), key),
             None => drop(self.scheduled.remove(&key)),
         }
     }

@@ -27,7 +27,7 @@ pub(crate) const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 pub(crate) struct Nodes {
     fixture: Fixture,
-    network: Arc<Network>,
+    pub(crate) network: Arc<Network>,
     pub(crate) stores: Vec<Arc<Store>>,
 }
 

@@ -10,8 +10,9 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use store::{
     BacklogLimit, Cause, Change, CurrentVersion, DeliveryLimits, DeliveryOutcome, Error,
-    EventContext, HealDepth, NewEntry, NoPeers, PutParams, QueueConsumer, QueueRules, QueuedEntry,
-    Store, TargetId, TargetStats, Versioning, WhenFull,
+    EventContext, HealDepth, NewEntry, NoPeers, PayloadSummary, PutParams, QueueAction,
+    QueueConsumer, QueueReport, QueueRules, QueueSelection, QueuedEntry, Store, TargetId,
+    TargetStats, Versioning, WhenFull,
 };
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -24,6 +25,7 @@ use crate::fixture::{
 use crate::format_level::ClusterAt;
 use crate::heal_scan::run_scan;
 use crate::migration::all_slots_in;
+use crate::network::RequestOutcome;
 use crate::nodes::{NAMES, Nodes};
 use crate::uploads::{complete, create, part};
 
@@ -32,12 +34,14 @@ const QUEUE_FULL: Error = Error::Unavailable(Cause::QueueFull);
 /// A target, with rules that send it every change as `KIND KEY SIZE PRINCIPAL`.
 ///
 /// Delivery returns `Retry` for the key `poison` and `Rejected` for `invalid`. For the key `slow`,
-/// it takes an hour.
+/// it takes an hour. Empty objects in `bad/` are refused. The directory of a key stands for both
+/// its owner and its bucket name.
 struct Target {
     id: TargetId,
     limit: BacklogLimit,
     is_up: AtomicBool,
     is_removed: AtomicBool,
+    is_refusing: AtomicBool,
     received: Mutex<Vec<String>>,
     overflows: AtomicUsize,
     /// [`Change::current`] of the last change.
@@ -58,6 +62,7 @@ impl Target {
             },
             is_up: is_up.into(),
             is_removed: false.into(),
+            is_refusing: true.into(),
             received: Mutex::default(),
             overflows: 0.into(),
             current: Mutex::default(),
@@ -102,9 +107,20 @@ impl QueueRules for Target {
         let width = if key.starts_with("big") { 60_000 } else { 0 };
         vec![NewEntry {
             target: self.id,
+            owner: key
+                .split_once('/')
+                .map(|(owner, _)| TargetId::from_name(owner).0),
             payload: [event.as_bytes(), &vec![b' '; width]].concat().into(),
             limit: self.limit,
         }]
+    }
+
+    fn summarize(&self, _: TargetId, payload: &[u8]) -> Option<PayloadSummary> {
+        let mut words = str::from_utf8(payload).ok()?.split([' ', '/']);
+        Some(PayloadSummary {
+            event: words.next()?.into(),
+            bucket: words.next()?.into(),
+        })
     }
 
     fn target_name(&self, target: TargetId) -> Option<String> {
@@ -120,6 +136,10 @@ impl QueueConsumer for Target {
         }
     }
 
+    fn dead_letters_max(&self) -> u64 {
+        self.limit.entries_max
+    }
+
     fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>> {
         Box::pin(async move {
             let [entry] = entries else {
@@ -131,6 +151,12 @@ impl QueueConsumer for Target {
             vec![match entry.key.as_str() {
                 _ if !self.is_up.load(Ordering::Relaxed) => {
                     DeliveryOutcome::Unavailable("down".into())
+                }
+                key if key.starts_with("bad/")
+                    && entry.payload.ends_with(b" 0 ")
+                    && self.is_refusing.load(Ordering::Relaxed) =>
+                {
+                    DeliveryOutcome::Refused("bad".into())
                 }
                 "poison" => DeliveryOutcome::Retry("poisoned".into()),
                 "invalid" => DeliveryOutcome::Rejected("invalid".into()),
@@ -167,7 +193,7 @@ impl Deref for Process {
 }
 
 fn start(store: Arc<Store>, targets: &[&Arc<Target>]) -> Process {
-    store.set_bucket_state_source(ClusterAt(FormatLevel::DATA_SERVICES));
+    store.set_bucket_state_source(ClusterAt(FormatLevel::TENANTS));
     let (queue, mut task) = (store.queue(), JoinSet::new());
     queue.set_rules(targets.iter().map(|it| Arc::clone(it) as _).collect());
     for target in targets {
@@ -625,4 +651,104 @@ async fn change_of_a_named_version_reports_the_current_version() {
     assert_eq!(remove(second).await, CurrentVersion::Unchanged);
     assert!(matches!(remove(third).await, CurrentVersion::Promoted(it) if it.0.version == first));
     assert_eq!(remove(first).await, CurrentVersion::Changed);
+}
+
+async fn manage(
+    store: &Store,
+    target: &Target,
+    action: QueueAction,
+    bucket: &str,
+) -> Result<QueueReport, Error> {
+    let selection = QueueSelection {
+        target: target.id,
+        bucket: Some(bucket.into()),
+        only_dead_letters: false,
+    };
+    store.queue().manage(action, selection).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn owners_keep_separate_limits_under_the_next_lease() {
+    let fixture = Fixture::new(2, 2);
+    let target = Target::with_limit("a", false, (1, WhenFull::Refuse));
+    put(&start(fixture.store(1), &[&target]), "ann/1", b"").await;
+    fixture.crash();
+    let store = start(fixture.store(2), &[&target]);
+    target.take().await;
+    let refused = try_put(&store, "ann/2", &put_params(0), b"").await;
+    assert_eq!(refused.err(), Some(QUEUE_FULL));
+    put(&store, "bob/1", b"").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn dead_letters_unblock_their_key_are_bounded_and_survive_a_rebuild() {
+    let fixture = Fixture::new(2, 2);
+    let target = Target::with_limit("a", true, (2, WhenFull::Refuse));
+    let store = start(fixture.store(1), &[&target]);
+    put(&store, "bad/1", b"").await;
+    put(&store, "bad/1", b"1").await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(target.take().await, ["Created bad/1 1"]);
+    put(&store, "bad/2", b"").await;
+    put(&store, "bad/3", b"").await;
+    target.take().await;
+    let stats = target.stats(&store);
+    assert_eq!(
+        (stats.dead_letters, stats.pending, stats.dropped),
+        (2, 1, 0)
+    );
+    drop(store);
+
+    fixture.crash();
+    fixture.drives[0].wipe();
+    target.is_refusing.store(false, Ordering::Relaxed);
+    let store = start(fixture.store(2), &[&target]);
+    assert_eq!(target.take().await.len(), 1);
+    run_scan(&store, HealDepth::Records).await;
+    assert_eq!(stored(&fixture), [2; 4]);
+    let report = manage(&store, &target, QueueAction::Retry, "bad").await;
+    assert_eq!(report.unwrap().changed, 2);
+    assert_eq!(target.take().await.len(), 2);
+    assert_eq!(stored(&fixture), [0; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_entry_stays_pending_until_a_majority_stores_its_dead_letter() {
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", true);
+    let store = start(fixture.store(1), &[&target]);
+    put(&store, "bad/1", b"").await;
+    sleep(Duration::from_secs(1)).await;
+    for (is_offline, expected) in [(true, (1, 0)), (false, (0, 1))] {
+        set_fault(&fixture.drives[..2], Fault::Offline, is_offline);
+        sleep(Duration::from_secs(100)).await;
+        let stats = target.stats(&store);
+        assert_eq!((stats.pending, stats.dead_letters), expected);
+        assert_eq!(stored(&fixture), [1; 4]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn purge_of_a_bucket_spares_others_and_needs_every_leaseholder() {
+    let nodes = Nodes::new(2, 2);
+    let target = Target::new("a", false);
+    let stores = nodes.stores.iter().cloned();
+    let stores: Vec<_> = stores.map(|store| start(store, &[&target])).collect();
+    for name in NAMES {
+        put(&stores[0], &format!("ann/{name}"), b"").await;
+        put(&stores[0], &format!("anna/{name}"), b"").await;
+    }
+    let listed = manage(&stores[2], &target, QueueAction::List, "ann").await;
+    assert_eq!(listed.unwrap().listed.len(), 8);
+    let purge = || manage(&stores[1], &target, QueueAction::Purge, "ann");
+    assert_eq!(purge().await.unwrap().changed, 8);
+    assert_eq!(
+        target.recover().await,
+        NAMES.map(|it| format!("Created anna/{it} 0"))
+    );
+    nodes.network.set_outcomes(|| RequestOutcome::Rejected);
+    assert_eq!(
+        purge().await,
+        Err(Error::Unavailable(Cause::QueueNotLoaded))
+    );
 }

@@ -1,0 +1,149 @@
+//! Turns refused entries into dead letters, and back (rule Q7).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drive::{QueueEntry, QueueEntryId, QueueEntryKind, QueueWrite};
+use quorum::DriveMask;
+use tokio::time::sleep;
+use types::{Epoch, SequenceNumber};
+
+use crate::encoding::digest::md5_of;
+use crate::protocol::queue::TargetId;
+use crate::queue::DurableQueue;
+use crate::queue::drives::{BODIES_PER_REQUEST, DRIVE_TIMEOUT, write_entries};
+
+/// The minimum time between two rounds, each of which logs one line per target.
+const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
+
+impl DurableQueue {
+    /// Makes dead letters of the entries that their targets keep refusing. Runs forever.
+    ///
+    /// An entry for which this fails stays pending, and is due again after its next refusal.
+    pub(super) async fn collect_dead_letters(&self) {
+        loop {
+            self.refusals.notified().await;
+            for (target, ids) in self.take_refused() {
+                let mut entries = 0;
+                for ids in self.group_for_rewrite(ids) {
+                    let _lock = self.rewrite_lock.lock().await;
+                    entries += self.toggle_dead_letters(&ids).await.unwrap_or(0);
+                }
+                if entries > 0 {
+                    let target = self.backlog.describe(target);
+                    tracing::warn!(
+                        target,
+                        entries,
+                        "moved refused queue entries to the dead-letter list"
+                    );
+                }
+            }
+            sleep(COLLECT_INTERVAL).await;
+        }
+    }
+
+    /// Returns the entries that are due to become dead letters, as far as their owners have room.
+    fn take_refused(&self) -> BTreeMap<TargetId, Vec<QueueEntryId>> {
+        let mut state = self.backlog.state.lock();
+        let mut counts = BTreeMap::new();
+        let mut by_target: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for id in std::mem::take(&mut state.refused) {
+            let target = TargetId(id.target);
+            let backlog = state.target(target);
+            let limit = backlog
+                .consumer
+                .as_ref()
+                .map_or(0, |(it, _)| it.dead_letters_max());
+            let stored = backlog.owners.usage_of(id.owner()).dead_letters;
+            let count = counts.entry((target, id.owner())).or_insert(stored);
+            if *count < limit && backlog.contains(&id) {
+                *count += 1;
+                by_target.entry(target).or_default().push(id);
+            }
+        }
+        by_target
+    }
+
+    /// Splits entries into groups that have one slot and one home set, and fit in one request.
+    pub(super) fn group_for_rewrite(&self, mut ids: Vec<QueueEntryId>) -> Vec<Vec<QueueEntryId>> {
+        let place = |id: &QueueEntryId| {
+            (
+                id.change.slot,
+                self.sets_of(id).last().map(|set| set.number),
+            )
+        };
+        ids.sort_by_cached_key(place);
+        let groups = ids.chunk_by(|one, other| place(one) == place(other));
+        groups
+            .flat_map(|ids| ids.chunks(BODIES_PER_REQUEST))
+            .map(<[_]>::to_vec)
+            .collect()
+    }
+
+    /// Replaces each pending entry of a group with a dead letter, and each dead letter with a
+    /// pending entry. Returns their number, or `None` if the attempt failed and changed nothing.
+    pub(super) async fn toggle_dead_letters(&self, ids: &[QueueEntryId]) -> Option<u64> {
+        let slot = ids.first()?.change.slot;
+        let home = self
+            .sets_of(ids.first()?)
+            .last()
+            .filter(|it| it.supports_queue_owners())?;
+        let (mut bodies, _) = self.fetch_bodies(ids.to_vec()).await;
+        // A repair would remove the copies before they are in the backlog.
+        let _lock = self.lock_set(home).await;
+        let lease = home.leaseholder.lease(slot).ok()?;
+        let mut copies = Vec::new();
+        for id in ids {
+            let is_home = Arc::ptr_eq(self.sets_of(id).last()?, home);
+            if !is_home || !self.is_deliverable(&self.backlog.state.lock(), id) {
+                return None;
+            }
+            copies.push(QueueEntry {
+                id: self.toggle_id(*id, lease.epoch),
+                body: bodies.remove(id)?,
+            });
+        }
+        let write = QueueWrite {
+            fence: Some(lease.fence),
+            insert: copies.clone(),
+            remove: Vec::new(),
+        };
+        let stored = write_entries(home, DriveMask::all(home.len()), write, DRIVE_TIMEOUT).await;
+        let mut state = self.backlog.state.lock();
+        let is_stored =
+            stored.len() >= home.standard.write_quorum_min() && state.is_current(slot, lease.epoch);
+        let mut replaced = 0;
+        for (id, copy) in ids.iter().zip(copies) {
+            // The original may have been delivered or purged meanwhile.
+            if is_stored && state.is_pending(id) {
+                self.remove_entry(&mut state, *id);
+                state.insert(lease.epoch, copy.id, Some(copy.body));
+                replaced += 1;
+            } else {
+                state.remove_later(home.number, copy.id);
+            }
+        }
+        self.backlog.wake.notify_one();
+        is_stored.then_some(replaced)
+    }
+
+    /// Returns an ID of the opposite kind that the entry never had. Removals carry no fence, so
+    /// that of an earlier copy may still be on its way to a drive.
+    fn toggle_id(&self, id: QueueEntryId, epoch: Epoch) -> QueueEntryId {
+        let attempt = SequenceNumber::new(epoch, self.rewrites.fetch_add(1, Ordering::Relaxed));
+        let digest = md5_of(&attempt.to_bytes());
+        let nonce = digest
+            .first_chunk()
+            .map_or(0, |it| u32::from_be_bytes(*it))
+            .max(1);
+        let owner = id.owner();
+        let kind = if id.is_dead_letter() {
+            QueueEntryKind::Owned { owner, nonce }
+        } else {
+            QueueEntryKind::DeadLetter { owner, nonce }
+        };
+        QueueEntryId { kind, ..id }
+    }
+}
