@@ -11,7 +11,7 @@ use http_client::is_link_local_endpoint;
 use notify::Kind;
 use s3_types::{ErrorCode, S3Error};
 
-pub(crate) use schema::{COMMENT, ENDPOINT_KEYS, REDACTED};
+pub(crate) use schema::{COMMENT, ENDPOINT_KEYS, REDACTED, may_hold_credentials};
 pub use schema::{SUBSYSTEMS, SettingKey, Subsystem};
 
 /// The target name of a subsystem's default section.

@@ -1,7 +1,7 @@
 //! Definitions of all runtime settings. Each one takes effect, except those reserved for the
 //! console.
 
-use notify::{Kind, OVERFLOW_KEY};
+use notify::{COMMON_KEYS, Kind};
 
 /// The type of settings whose values are redacted.
 const SECRET: &str = "secret";
@@ -57,15 +57,18 @@ impl SettingKey {
 
     /// Returns `value`, or the placeholder if it is a secret or a URL with credentials.
     pub(crate) fn redact<'a>(&self, value: &'a str) -> &'a str {
-        let has_password = || {
-            let mut authority = value.split('/').take(3);
-            self.kind == "url" && authority.any(|part| part.contains('@'))
+        let is_secret = match self.kind {
+            SECRET => !value.is_empty(),
+            "url" => may_hold_credentials(value),
+            _ => false,
         };
-        match self.kind == SECRET && !value.is_empty() || has_password() {
-            true => REDACTED,
-            false => value,
-        }
+        if is_secret { REDACTED } else { value }
     }
+}
+
+/// Returns whether a URL has user information or a query, which often carries a token.
+pub(crate) fn may_hold_credentials(url: &str) -> bool {
+    url.contains('?') || url.split('/').take(3).any(|part| part.contains('@'))
 }
 
 /// A free-form comment, shown only if it is set.
@@ -127,11 +130,16 @@ const WEBHOOK: &[SettingKey] = &[
     COMMENT,
 ];
 
-/// Converts the keys of a kind of notification target, and appends [`OVERFLOW_KEY`].
+/// Converts the keys of a kind of notification target, and appends [`COMMON_KEYS`].
 const fn target_keys<const N: usize>(own: &[notify::SettingKey]) -> [SettingKey; N] {
-    let (mut keys, mut index, last) = ([COMMENT; N], 0, &OVERFLOW_KEY);
+    let mut keys = [COMMENT; N];
+    let mut index = 0;
     while index < N {
-        let key = if index < own.len() { &own[index] } else { last };
+        let key = if index < own.len() {
+            &own[index]
+        } else {
+            &COMMON_KEYS[index - own.len()]
+        };
         keys[index] = SettingKey::new(key.name, key.default, key.kind, key.description);
         index += 1;
     }
@@ -144,7 +152,7 @@ macro_rules! notify_subsystem {
             name: $kind.subsystem(),
             description: $kind.description(),
             multiple_targets: true,
-            keys: &target_keys::<{ $kind.keys().len() + 1 }>($kind.keys()),
+            keys: &target_keys::<{ $kind.keys().len() + COMMON_KEYS.len() }>($kind.keys()),
         }
     };
 }
@@ -283,6 +291,12 @@ pub const SUBSYSTEMS: [Subsystem; 19] = [
                 "duration",
                 "interval between checks for removed users and changed groups",
             ),
+            SettingKey::new(
+                "outage_grace",
+                "24h",
+                "duration",
+                "how long users keep their access while the LDAP server is unavailable",
+            ),
             COMMENT,
         ],
     },
@@ -370,9 +384,21 @@ pub const SUBSYSTEMS: [Subsystem; 19] = [
     },
     Subsystem {
         name: "limits",
-        description: "limits on the cluster state, in total and per user",
+        description: "limits for the whole deployment and for each user",
         multiple_targets: false,
         keys: &[
+            SettingKey::new(
+                "block_public_access",
+                "off",
+                "on|off",
+                "reject public bucket policies, and deny anonymous access through existing ones",
+            ),
+            SettingKey::new(
+                "max_retention",
+                "off",
+                "string",
+                "longest retention, such as 90d or 7y; a longer bucket default makes uploads fail",
+            ),
             SettingKey::new(
                 "state_size",
                 "448MiB",

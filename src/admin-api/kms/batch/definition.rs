@@ -11,7 +11,7 @@ use serde::de::IgnoredAny;
 use types::{Timestamp, parse_duration};
 
 use super::yaml;
-use crate::settings::REDACTED;
+use crate::settings::{REDACTED, may_hold_credentials};
 use crate::unsupported;
 
 /// Maximum size of a definition in bytes. Definitions are stored in the cluster state.
@@ -185,22 +185,33 @@ pub(super) fn notify_target(text: &str) -> Option<(Uri, Option<String>)> {
     Some((notify.url()?, non_empty(notify.token)))
 }
 
-/// Returns the definition with its notification token redacted.
+/// Returns the definition with the credentials of its notification endpoint redacted.
 pub(super) fn redact(text: &str) -> String {
-    if parse_notify(text).is_some_and(|notify| notify.token.is_some_and(|it| !it.is_empty())) {
-        // If the token cannot be replaced, nothing is shown.
-        return hide_token(text).unwrap_or_default();
+    let mut secrets = Vec::new();
+    if let Some(notify) = parse_notify(text) {
+        if notify.token.is_some_and(|it| !it.is_empty()) {
+            secrets.push("token");
+        }
+        if notify.endpoint.is_some_and(|it| may_hold_credentials(&it)) {
+            secrets.push("endpoint");
+        }
     }
-    text.to_owned()
+    if secrets.is_empty() {
+        return text.to_owned();
+    }
+    // If a secret cannot be replaced, nothing is shown.
+    hide_notify_fields(text, &secrets).unwrap_or_default()
 }
 
-fn hide_token(text: &str) -> Option<String> {
+fn hide_notify_fields(text: &str, fields: &[&str]) -> Option<String> {
     let mut definition = yaml::parse(text).ok()?;
     let notify = definition
         .get_mut("keyrotate")?
         .get_mut("flags")?
         .get_mut("notify")?;
-    *notify.get_mut("token")? = REDACTED.into();
+    for field in fields {
+        *notify.get_mut(*field)? = REDACTED.into();
+    }
     serde_norway::to_string(&definition).ok()
 }
 
@@ -268,6 +279,8 @@ mod tests {
         let text = "keyrotate: {apiVersion: v1, bucket: b, encryption: {type: sse-s3}, \
                     flags: {notify: {token: secret}, retry: {a: 1, a: 2}}}";
         assert!(!redact(text).contains("secret"));
+        let with_query = "keyrotate: {flags: {notify: {endpoint: 'http://h/?key=secret'}}}";
+        assert!(!redact(with_query).contains("secret"));
     }
 
     #[test]
