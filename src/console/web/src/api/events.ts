@@ -15,9 +15,13 @@ export interface TargetStatus {
   overflow: "reject" | "drop";
   sent: number;
   dropped: number;
+  denied: number;
+  deadLetters: number;
 }
 
-export const fetchEventStatus = (signal: AbortSignal) =>
+/** Returns all targets, or those that `bucket` may use. */
+export const fetchEventStatus = (signal: AbortSignal, bucket?: string) =>
   admin<{ targets: TargetStatus[]; unreachableNodes: string[] }>("GET", "events/status", {
     signal,
+    query: { bucket },
   });

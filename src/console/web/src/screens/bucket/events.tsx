@@ -153,14 +153,14 @@ export function Events({ bucket }: { bucket: string }) {
   );
 }
 
-/** Returns the ARNs of the enabled targets, or none if the user may not list them. */
-async function fetchArns(signal: AbortSignal): Promise<string[]> {
-  const targets = may("admin:ServerInfo") ? (await fetchEventStatus(signal)).targets : [];
+/** Returns the enabled targets that allow the bucket, or none if the user may not list them. */
+async function fetchArns(bucket: string, signal: AbortSignal): Promise<string[]> {
+  const targets = may("admin:ServerInfo") ? (await fetchEventStatus(signal, bucket)).targets : [];
   return targets.filter((target) => target.endpoint).map((target) => target.arn);
 }
 
 function RuleDialog({ bucket }: { bucket: string }) {
-  const arns = useQuery(fetchArns, []).data ?? [];
+  const arns = useQuery((signal) => fetchArns(bucket, signal), [bucket]).data ?? [];
   const [fields, setFields] = useState<Rule>({
     id: "",
     arn: "",

@@ -1,4 +1,4 @@
-import { Bell, Trash2 } from "lucide-preact";
+import { Bell, List, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import { type TargetStatus, fetchEventStatus } from "../../api/events";
@@ -13,10 +13,12 @@ import {
   Status,
   Table,
   confirmAction,
+  openDialog,
   useQuery,
 } from "../../ui";
 import { Intro, Panel, capitalize } from "../common/layout";
 import { Targets } from "./targets";
+import { UndeliveredEvents } from "./undelivered-events";
 
 const REFRESH_MS = 5000;
 
@@ -73,19 +75,19 @@ function BacklogNotice({ target }: { target: TargetStatus }) {
     );
   }
   return (
-    <Notice tone="danger" title={`The backlog of ${target.arn} is full`}>
+    <Notice tone="danger" title={`A backlog of ${target.arn} is full`}>
       {target.overflow === "drop"
-        ? "New events are dropped."
-        : "Writes that match its rules are rejected."}{" "}
+        ? "New events of its owner are dropped."
+        : "Matching writes of its owner are rejected."}{" "}
       Restore the target, raise its queue_limit, or discard the backlog.
     </Notice>
   );
 }
 
-function purge({ arn, backlog }: TargetStatus) {
+function purge({ arn, backlog, deadLetters }: TargetStatus) {
   confirmAction({
     title: "Discard the backlog?",
-    message: `${arn} never receives its ${plural(backlog, "waiting event")}. This cannot be undone.`,
+    message: `${arn} never receives its ${plural(backlog + deadLetters, "undelivered event")}. This cannot be undone.`,
     typeToConfirm: "discard",
     submitLabel: "Discard events",
     success: "Backlog discarded",
@@ -117,6 +119,7 @@ function StatusTable({ targets }: { targets: TargetStatus[] }) {
           ),
         },
         { header: "Backlog", align: "right", cell: (target) => formatCount(target.backlog) },
+        { header: "Dead letters", align: "right", cell: (it) => formatCount(it.deadLetters) },
         {
           header: "Oldest",
           align: "right",
@@ -130,16 +133,24 @@ function StatusTable({ targets }: { targets: TargetStatus[] }) {
           optional: true,
           cell: (it) => formatCount(it.dropped),
         },
+        { header: "Denied", align: "right", optional: true, cell: (it) => formatCount(it.denied) },
         {
           header: "",
           cell: (target) =>
-            target.backlog > 0 &&
+            target.backlog + target.deadLetters > 0 &&
             may("admin:ConfigUpdate") && (
-              <IconButton
-                icon={Trash2}
-                label={`Discard the backlog of ${target.arn}`}
-                onClick={() => purge(target)}
-              />
+              <>
+                <IconButton
+                  icon={List}
+                  label={`Show the undelivered events of ${target.arn}`}
+                  onClick={() => openDialog(<UndeliveredEvents target={target} />)}
+                />
+                <IconButton
+                  icon={Trash2}
+                  label={`Discard the backlog of ${target.arn}`}
+                  onClick={() => purge(target)}
+                />
+              </>
             ),
         },
       ]}
