@@ -24,6 +24,9 @@ class EventHandler(http.server.BaseHTTPRequestHandler):
             return
         receiver, message = self.server, json.loads(text)
         receiver.responding.wait(DELIVERY_SECONDS)
+        if status := receiver.bucket_errors.get(message["Key"].partition("/")[0]):
+            self.respond(status)
+            return
         is_accepted = receiver.is_up and message["Key"] not in receiver.failing_keys
         if is_accepted:
             receiver.authorization = self.headers["authorization"]
@@ -50,6 +53,8 @@ class Receiver(http.server.ThreadingHTTPServer):
         self.url = f"http://127.0.0.1:{self.server_port}/events"
         self.is_up, self.responding, self.failing_keys = True, threading.Event(), set()
         self.messages, self.authorization = [], None
+        # The status to return for the events of a bucket, by its name.
+        self.bucket_errors = {}
         self.responding.set()
         threading.Thread(target=self.serve_forever, daemon=True).start()
 

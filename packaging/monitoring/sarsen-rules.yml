@@ -38,6 +38,11 @@ groups:
     for: 15m
     labels: {severity: warning}
     annotations: {summary: "The cluster state is near its limit {{ $labels.limit }}"}
+  - alert: SarsenLdapLookupsFailing
+    expr: sarsen_cluster_ldap_users{state="failing"} > 0
+    for: 15m
+    labels: {severity: warning}
+    annotations: {summary: "{{ $value }} LDAP users cannot be looked up, and are or will be suspended"}
   - alert: SarsenDriveOffline
     expr: sarsen_node_drive_online == 0
     for: 2m
@@ -58,7 +63,7 @@ groups:
     labels: {severity: warning}
     annotations: {summary: "Drive {{ $labels.server }}{{ $labels.drive }} is nearly full"}
   - alert: SarsenBucketNearQuota
-    expr: max by (bucket) (minio_bucket_usage_total_bytes / minio_bucket_quota_total_bytes) > 0.9
+    expr: max by (bucket) (sarsen_bucket_quota_used_bytes / minio_bucket_quota_total_bytes > 0.9 or sarsen_bucket_quota_used_objects / sarsen_bucket_quota_total_objects > 0.9)
     for: 15m
     labels: {severity: warning}
     annotations: {summary: "Bucket {{ $labels.bucket }} is near its quota"}
@@ -151,6 +156,10 @@ groups:
     for: 1m
     labels: {severity: critical}
     annotations: {summary: "The backlog of {{ $labels.target_id }} is over half of its limit on {{ $labels.server }}"}
+  - alert: SarsenEventDeadLetters
+    expr: sarsen_notify_target_dead_letters{job="sarsen-node"} > 0
+    labels: {severity: warning}
+    annotations: {summary: "{{ $labels.target_id }} keeps refusing events of {{ $labels.server }}"}
   - alert: SarsenEventsDropped
     expr: increase(sarsen_notify_target_dropped_total{job="sarsen-node"}[15m]) > 0
     labels: {severity: warning}

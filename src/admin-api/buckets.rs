@@ -12,8 +12,8 @@ use admin_types::buckets::{
 use auth::{Action, Identity, Policy, Resource};
 use cluster_state::{Bucket, BucketSetting, Command, Versioning};
 use iam::{
-    bucket_encryption, check_policy_not_blocked, map_kms_error, set_encryption_command,
-    set_versioning_command, versioning_document,
+    bucket_encryption, map_kms_error, set_encryption_command, set_versioning_command,
+    versioning_document,
 };
 use s3_types::{
     Element, Encryption, ErrorCode, S3Error, TagSet, TagTarget, encryption_configuration,
@@ -98,9 +98,8 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
     let policy = bucket.policy.clone().map(|policy| (POLICY, policy));
     let encryption =
         bucket_encryption(bucket).map(|it| (ENCRYPTION, encryption_configuration(&it)));
-    let quota = bucket
-        .quota
-        .map(|it| (QUOTA, json!(BucketQuota::new(Some(it))).to_string()));
+    let quota = BucketQuota::from_limits(bucket.quota, bucket.object_quota)
+        .map(|it| (QUOTA, json!(it).to_string()));
     let lock = bucket
         .object_lock
         .map(|it| (OBJECT_LOCK, object_lock_configuration(it)));
@@ -311,7 +310,10 @@ async fn prepare_object_lock(
     file: &[u8],
     ctx: &AdminContext,
 ) -> Result<Command, S3Error> {
-    let setting = BucketSetting::ObjectLock(parse_object_lock(file)?);
+    let config = parse_object_lock(file)?;
+    let guardrails = ctx.requester.guardrails().for_changes(&ctx.state);
+    guardrails.check_default_retention(config)?;
+    let setting = BucketSetting::ObjectLock(config);
     check_not_denied(Action::PutBucketVersioning, name, ctx)?;
     let enable = Command::SetVersioning {
         name: name.to_owned(),
@@ -333,7 +335,9 @@ fn notification_setting(
         ctx.state.buckets.get(name),
     );
     let current = bucket.map(Bucket::notification_rules).unwrap_or_default();
-    ctx.deployment.notifier().check_rules(&rules, current)?;
+    ctx.deployment
+        .notifier()
+        .check_rules(name, &rules, current)?;
     Ok(BucketSetting::notification(rules))
 }
 
@@ -375,9 +379,8 @@ async fn import_setting(
             };
             Policy::validate_for_bucket(&text, &owner).map_err(malformed)?;
             iam::check_policy_level(&ctx.state, Some(&text))?;
-            if let Some(existing) = ctx.state.buckets.get(name) {
-                check_policy_not_blocked(existing, &owner, &text)?;
-            }
+            let guardrails = ctx.requester.guardrails().for_changes(&ctx.state);
+            guardrails.check_bucket_policy(&ctx.state, &owner, &text)?;
             let policy = Some(text);
             Command::SetBucketPolicy {
                 name: bucket,
@@ -402,10 +405,7 @@ async fn import_setting(
             s3_types::parse_ownership_controls(file)?,
         ))),
         OBJECT_LOCK => prepare_object_lock(name, id, file, ctx).await?,
-        QUOTA => Command::SetBucketQuota {
-            name: bucket,
-            quota: quota::parse(file)?,
-        },
+        QUOTA => quota::to_command(bucket, &quota::parse(file)?, ctx.state.format_level),
         _ => return Err(unknown()),
     };
     ctx.propose(command.for_bucket(name, id)).await

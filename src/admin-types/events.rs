@@ -35,9 +35,9 @@ pub struct TargetStatus {
     pub backlog: u64,
     /// The age of the oldest of them, in seconds.
     pub oldest_seconds: u64,
-    /// The limit of each node's backlog.
+    /// The limit of each owner's backlog on each node.
     pub queue_limit: u64,
-    /// Whether the backlog of any node is at that limit.
+    /// Whether the backlog of any owner is full.
     pub is_full: bool,
     /// What happens at the limit: `reject` writes, or `drop` their events.
     pub overflow: String,
@@ -47,6 +47,10 @@ pub struct TargetStatus {
     pub failed: u64,
     /// The number of events that will never be delivered.
     pub dropped: u64,
+    /// The number of events that the target kept refusing, and that wait for a retry or purge.
+    pub dead_letters: u64,
+    /// The number of events that were skipped because the target does not allow their bucket.
+    pub denied: u64,
     /// The number of events in flight.
     pub sending: u64,
 }
@@ -71,6 +75,8 @@ impl TargetStatus {
         self.sent += other.sent;
         self.failed += other.failed;
         self.dropped += other.dropped;
+        self.dead_letters += other.dead_letters;
+        self.denied += other.denied;
         self.sending += other.sending;
     }
 
@@ -83,6 +89,7 @@ impl TargetStatus {
             _ if self.backlog > 0 && state != Self::ONLINE => {
                 format!("is {state} and has undelivered events")
             }
+            _ if self.dead_letters > 0 => "has dead letters".to_owned(),
             _ if self.dropped > 0 => "has missed events".to_owned(),
             _ => return None,
         };
@@ -102,4 +109,38 @@ impl TargetStatus {
 pub struct PurgeResult {
     /// The number of events that were discarded.
     pub purged: u64,
+}
+
+/// The response of `events/retry`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RetryResult {
+    /// The number of dead letters that returned to the backlog.
+    pub retried: u64,
+}
+
+/// The response of `events/list`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct EventList {
+    /// The events, sorted by time.
+    pub events: Vec<UndeliveredEvent>,
+    /// Whether there are more. `events` is then an arbitrary subset.
+    pub is_truncated: bool,
+}
+
+/// An event in a backlog, or a dead letter.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct UndeliveredEvent {
+    /// The time of the change, in RFC 3339 format.
+    pub time: String,
+    /// The event type, such as `s3:ObjectCreated:Put`.
+    pub name: String,
+    /// The bucket, which may have been deleted since.
+    pub bucket: String,
+    /// The object key.
+    pub key: String,
+    /// Whether the event is a dead letter.
+    pub is_dead_letter: bool,
 }

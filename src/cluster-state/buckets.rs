@@ -58,6 +58,13 @@ pub enum BucketSetting {
     VersioningExclusions(Shared<VersioningExclusions>),
     /// The notification rules.
     Notification(Option<Shared<Vec<NotificationRule>>>),
+    /// Both limits of the quota. [`Command::SetBucketQuota`] changes only the size limit.
+    Quota {
+        /// The size limit in bytes.
+        bytes: Option<u64>,
+        /// The limit on versions, delete markers and open uploads.
+        objects: Option<u64>,
+    },
 }
 
 impl BucketSetting {
@@ -76,6 +83,7 @@ impl BucketSetting {
             | Self::Ownership(_)
             | Self::VersioningExclusions(_) => FormatLevel::OBJECT_LOCK,
             Self::Notification(_) => FormatLevel::DATA_SERVICES,
+            Self::Quota { .. } => FormatLevel::TENANTS,
             Self::Replication(change) => change.required_level(),
         }
     }
@@ -91,6 +99,7 @@ impl BucketSetting {
             Self::Ownership(ownership) => ownership.is_none(),
             Self::VersioningExclusions(_) => false,
             Self::Notification(rules) => rules.is_none(),
+            Self::Quota { bytes, objects } => bytes.is_none() && objects.is_none(),
         }
     }
 
@@ -103,6 +112,10 @@ impl BucketSetting {
             Self::Notification(rules) => bucket.notification.clone_from(rules),
             Self::PublicAccessBlock(block) => bucket.public_access_block = *block,
             Self::Ownership(ownership) => bucket.ownership = *ownership,
+            Self::Quota { bytes, objects } => {
+                bucket.quota = *bytes;
+                bucket.object_quota = *objects;
+            }
             Self::VersioningExclusions(exclusions) => {
                 bucket.versioning = Versioning::Enabled;
                 bucket.versioning_exclusions = Some(exclusions.clone());
@@ -155,6 +168,9 @@ pub struct Bucket {
     /// The maximum total size of all versions, in bytes.
     #[serde(default)]
     pub quota: Option<u64>,
+    /// The maximum number of versions, delete markers and open uploads.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object_quota: Option<u64>,
     /// The lifecycle rules.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifecycle: Option<Rules>,
@@ -169,7 +185,7 @@ pub struct Bucket {
     pub closed_epoch: u64,
     /// The last principal, other than an administrator, that created or enlarged it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    charged_to: Option<String>,
+    pub charged_to: Option<String>,
 }
 
 impl Bucket {
@@ -188,6 +204,11 @@ impl Bucket {
     /// Returns the epoch of the entry that created the bucket.
     pub fn created_epoch(&self) -> Epoch {
         Epoch::from_u64(self.created_epoch.unwrap_or(self.id))
+    }
+
+    /// Returns whether the bucket has a size limit or an object limit.
+    pub fn has_quota(&self) -> bool {
+        self.quota.is_some() || self.object_quota.is_some()
     }
 
     /// Returns the notification rules, if any.
@@ -252,7 +273,7 @@ impl IndexedRecord for Bucket {
         let mut keys = BTreeSet::from([IndexKey::BucketId(self.id)]);
         keys.extend(self.deleting.then_some(IndexKey::Deleting));
         keys.extend(self.replication.as_ref().map(|_| IndexKey::HasReplication));
-        keys.extend(self.quota.map(|_| IndexKey::HasQuota));
+        keys.extend(self.has_quota().then_some(IndexKey::HasQuota));
         keys.extend(self.lifecycle.as_ref().map(|_| IndexKey::HasLifecycle));
         keys.extend(
             self.notification
@@ -322,6 +343,7 @@ impl State {
             encryption: None,
             bucket_key: None,
             quota: None,
+            object_quota: None,
             lifecycle: None,
             notification: None,
             deleting: false,

@@ -148,7 +148,7 @@ const QUEUE_LIMIT: SettingKey = key(
     "queue_limit",
     "0",
     "number",
-    "maximum number of undelivered events; at least 100000 unless queue_overflow is set",
+    "maximum number of undelivered events per owner; at least 100000 unless queue_overflow is set",
 );
 const COMMENT: SettingKey = key("comment", "", "sentence", "optional comment");
 const TLS: SettingKey = key("tls", "off", "on|off", "connect with TLS");

@@ -21,13 +21,13 @@ use crate::values::{Address, SettingError, Values, invalid, percent_decode};
 
 /// The maximum number of concurrent requests. Each has its own keep-alive connection.
 const REQUESTS_MAX: usize = 32;
-/// Client errors that concern the endpoint as a whole. The others may depend on the event.
-const ENDPOINT_ERRORS: [StatusCode; 5] = [
-    StatusCode::UNAUTHORIZED,
-    StatusCode::FORBIDDEN,
-    StatusCode::NOT_FOUND,
-    StatusCode::METHOD_NOT_ALLOWED,
-    StatusCode::TOO_MANY_REQUESTS,
+/// The statuses with which an endpoint refuses one event. Others may concern it as a whole, and must
+/// not turn its backlog into dead letters.
+const EVENT_ERRORS: [StatusCode; 4] = [
+    StatusCode::BAD_REQUEST,
+    StatusCode::CONFLICT,
+    StatusCode::PAYLOAD_TOO_LARGE,
+    StatusCode::UNPROCESSABLE_ENTITY,
 ];
 
 #[derive(Clone, PartialEq, Eq)]
@@ -141,7 +141,7 @@ impl Transport for Webhook {
             }
             let outcome = |status: Option<StatusCode>| match status {
                 Some(status) if status.is_success() => Ok(()),
-                Some(status) if status.is_client_error() && !ENDPOINT_ERRORS.contains(&status) => {
+                Some(status) if EVENT_ERRORS.contains(&status) => {
                     Err(SendError::Refused(format!("the webhook returned {status}")))
                 }
                 Some(status) => unavailable(format!("the webhook returned {status}")),

@@ -64,6 +64,19 @@ pub(crate) fn may_use_namespace(rules: &[NotificationRule]) -> bool {
     target_names(rules).any(|name| matches!(name.kind, Kind::Redis | Kind::Postgres))
 }
 
+/// Returns the owner of a bucket's events: the user that it is charged to, or else its name. Both
+/// outlast the bucket. The result is a stored format.
+pub(crate) fn backlog_owner(bucket: &str, charged_to: Option<&str>) -> u64 {
+    let name = match charged_to {
+        Some(user) => format!("user/{user}"),
+        None => format!("bucket/{bucket}"),
+    };
+    let hash = blake3::hash(name.as_bytes());
+    hash.as_bytes()
+        .first_chunk()
+        .map_or(0, |it| u64::from_be_bytes(*it))
+}
+
 /// Returns the limit for one event. `configured` is `None` if this node lacks the target.
 pub(crate) fn backlog_limit(configured: Option<BacklogLimit>, event: EventName) -> BacklogLimit {
     let mut limit = configured.unwrap_or(DEFAULT_LIMIT);
@@ -113,9 +126,8 @@ pub(crate) fn delivery_outcomes(
         Err(SendError::Rejected(reason)) => DeliveryOutcome::Rejected(reason),
         Err(SendError::Unavailable(reason)) if is_outage => DeliveryOutcome::Unavailable(reason),
         // The target is up, and this event must not delay others.
-        Err(SendError::Unavailable(reason) | SendError::Refused(reason)) => {
-            DeliveryOutcome::Retry(reason)
-        }
+        Err(SendError::Unavailable(reason)) => DeliveryOutcome::Retry(reason),
+        Err(SendError::Refused(reason)) => DeliveryOutcome::Refused(reason),
     };
     results.map(outcome).collect()
 }

@@ -1,5 +1,6 @@
 //! Delivery to one enabled target: of queue entries, and of events that are kept only in memory.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -20,8 +21,8 @@ use crate::record::Renderer;
 const BATCH_LEN: usize = 256;
 /// With two batches in flight, one slow event does not stop all others.
 const CONCURRENT_BATCHES: usize = 2;
-/// How many events of reads may wait for one target.
-const MEMORY_QUEUE_LEN: usize = 4096;
+/// How many events of reads may wait for one target. One owner can use half of that.
+const MEMORY_QUEUE_LEN: usize = 8192;
 /// How long the result of a delivery or check stands for the target's state.
 const STATE_TTL: Duration = Duration::from_secs(10);
 
@@ -32,6 +33,8 @@ pub(crate) struct Counters {
     pub(crate) sent: AtomicU64,
     /// Events of the in-memory queue that failed or did not fit.
     pub(crate) dropped: AtomicU64,
+    /// Events of buckets that the target does not allow.
+    pub(crate) denied: AtomicU64,
     /// Events of both queues that are in flight.
     pub(crate) sending: AtomicU64,
 }
@@ -50,7 +53,10 @@ pub(crate) struct Courier {
     pub(crate) target: Target,
     renderer: Arc<Renderer>,
     counters: Arc<Counters>,
-    memory_queue: mpsc::Sender<Message>,
+    dead_letters_max: u64,
+    memory_queue: mpsc::Sender<(u64, Message)>,
+    /// The number of messages in `memory_queue`, by owner.
+    waiting: Mutex<BTreeMap<u64, usize>>,
     /// When the target was last contacted, and why that failed.
     state: Mutex<(Option<Instant>, Option<String>)>,
 }
@@ -59,6 +65,7 @@ impl Courier {
     /// Creates the client, and spawns the task that drains its in-memory queue until it is dropped.
     pub(crate) fn spawn(
         target: Target,
+        dead_letters_max: u64,
         renderer: &Arc<Renderer>,
         counters: &Arc<Counters>,
     ) -> Arc<Self> {
@@ -67,31 +74,52 @@ impl Courier {
             target,
             renderer: Arc::clone(renderer),
             counters: Arc::clone(counters),
+            dead_letters_max,
             memory_queue,
+            waiting: Mutex::default(),
             state: Mutex::default(),
         });
         let (weak, counters) = (Arc::downgrade(&courier), Arc::clone(counters));
         tokio::spawn(async move {
-            let mut batch = Vec::new();
-            while receiver.recv_many(&mut batch, BATCH_LEN).await > 0 {
+            let mut received = Vec::new();
+            while receiver.recv_many(&mut received, BATCH_LEN).await > 0 {
+                let (owners, batch): (Vec<_>, Vec<_>) = received.drain(..).unzip();
                 let sent = match weak.upgrade() {
-                    Some(courier) => courier.send(&batch).await.into_iter().flatten().count(),
+                    Some(courier) => {
+                        courier.release_shares(&owners);
+                        courier.send(&batch).await.into_iter().flatten().count()
+                    }
                     None => 0,
                 };
                 let dropped = batch.len().saturating_sub(sent);
                 counters.sent.fetch_add(sent as u64, Relaxed);
                 counters.dropped.fetch_add(dropped as u64, Relaxed);
-                batch.clear();
             }
         });
         courier
     }
 
     /// Attempts to send a message once, in the background.
-    pub(crate) fn send_best_effort(&self, message: Message) {
-        if self.memory_queue.try_send(message).is_err() {
+    pub(crate) fn send_best_effort(&self, owner: u64, message: Message) {
+        let mut waiting = self.waiting.lock();
+        // An owner must leave as much room as it uses.
+        let has_room = waiting
+            .get(&owner)
+            .is_none_or(|count| *count < self.memory_queue.capacity());
+        if has_room && self.memory_queue.try_send((owner, message)).is_ok() {
+            *waiting.entry(owner).or_default() += 1;
+        } else {
             self.counters.dropped.fetch_add(1, Relaxed);
         }
+    }
+
+    /// Records that one message for each item of `owners` has left the in-memory queue.
+    fn release_shares(&self, owners: &[u64]) {
+        let mut waiting = self.waiting.lock();
+        for owner in owners {
+            waiting.entry(*owner).and_modify(|count| *count -= 1);
+        }
+        waiting.retain(|_, count| *count > 0);
     }
 
     /// Returns why the last delivery or check failed.
@@ -133,6 +161,10 @@ impl QueueConsumer for Courier {
             batch_len: BATCH_LEN,
             concurrency: CONCURRENT_BATCHES,
         }
+    }
+
+    fn dead_letters_max(&self) -> u64 {
+        self.dead_letters_max
     }
 
     fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>> {

@@ -6,7 +6,8 @@
 //!
 //! # Invariants
 //!
-//! - Whether an event is queued depends only on the bucket's rules, never on the node's settings.
+//! - Whether an event is queued depends only on the bucket's rules and the target's `buckets`.
+//! - The backlog of one owner never takes the room of another (decision 0081).
 //! - A target fails a write only with `queue_overflow=reject`, and never a lock change.
 //! - A queued event is discarded only by an administrator, or if its target can never accept it.
 //! - Events of reads and of buckets, and all events for [`Listeners`], are kept only in memory.
@@ -36,5 +37,6 @@ pub use listeners::{ListenRequest, Listeners, bucket_of_line};
 pub use name::TargetName;
 pub use notifier::{Notifier, find_subscriber};
 pub use notify_targets::{Kind, SettingError, SettingKey, Target};
-pub use settings::{LIMIT_KEY, OVERFLOW_KEY, TargetSettings};
+pub use settings::{COMMON_KEYS, LIMIT_KEY, TargetSettings};
+pub use store::{QueueAction, QueueReport, QueueSelection};
 pub use streams::{StreamSlot, StreamSlots};

@@ -16,13 +16,15 @@ use prost::Message;
 use rustls::ClientConfig;
 use s3_types::{ErrorCode, NotificationRule, S3Error};
 use store::{
-    Change, EventContext, NewEntry, QueueConsumer, QueueRules, Store, TargetId, TargetStats,
-    WhenFull,
+    Change, EventContext, NewEntry, PayloadSummary, QueueConsumer, QueueRules, Store, TargetId,
+    TargetStats, WhenFull,
 };
 use tokio::time::{sleep, timeout};
 use types::BucketId;
 
-use crate::decide::{backlog_limit, matching_targets, may_use_namespace, target_names};
+use crate::decide::{
+    backlog_limit, backlog_owner, matching_targets, may_use_namespace, target_names,
+};
 use crate::delivery::{Counters, Courier};
 use crate::event::{Event, Occurrence};
 use crate::listeners::Listeners;
@@ -190,7 +192,12 @@ impl Notifier {
     ) -> ConfiguredTarget {
         let start = |config| {
             let target = Target::new(config, trust_store())?;
-            let courier = Courier::spawn(target, &self.renderer, &counters);
+            let courier = Courier::spawn(
+                target,
+                settings.limit.entries_max,
+                &self.renderer,
+                &counters,
+            );
             Arc::clone(&courier).spawn_check();
             Ok(courier)
         };
@@ -203,26 +210,55 @@ impl Notifier {
         }
     }
 
-    /// Checks that each rule names an enabled target, or one that `current` names already.
+    /// Returns whether the `buckets` setting of the target with this ARN includes a bucket.
+    pub fn allows_bucket(&self, arn: &str, bucket: &str) -> bool {
+        let targets = self.targets.read();
+        let target = TargetName::parse_arn(arn).and_then(|name| targets.get(&name.queue_id()));
+        target.is_none_or(|it| it.settings.allows_bucket(bucket))
+    }
+
+    /// Returns the targets that the rules select and that allow the bucket. Counts the others.
+    fn select_targets(
+        &self,
+        rules: &[NotificationRule],
+        occurrence: &Occurrence<'_>,
+    ) -> Vec<TargetId> {
+        let mut ids = matching_targets(rules, occurrence.name, occurrence.key);
+        ids.retain(|id| match self.targets.read().get(id) {
+            Some(target) if !target.settings.allows_bucket(occurrence.bucket.0) => {
+                target.counters.denied.fetch_add(1, Relaxed);
+                false
+            }
+            _ => true,
+        });
+        ids
+    }
+
+    /// Checks that each new or changed rule names a target that allows the bucket, and that is
+    /// enabled or already named by `current`.
     ///
     /// # Errors
     ///
-    /// `InvalidArgument` for any other ARN.
+    /// `InvalidArgument` for any other ARN. The error does not reveal whether the target exists.
     pub fn check_rules(
         &self,
+        bucket: &str,
         rules: &[NotificationRule],
         current: &[NotificationRule],
     ) -> Result<(), S3Error> {
-        let (targets, current) = (self.targets.read(), Vec::from_iter(target_names(current)));
+        let named = Vec::from_iter(target_names(current));
         let is_known = |name: TargetName| {
+            let targets = self.targets.read();
             let target = targets.get(&name.queue_id());
-            current.contains(&name)
+            named.contains(&name)
                 || target.is_some_and(|it| it.settings.name == name && it.courier().is_some())
         };
-        for rule in rules {
-            if !TargetName::parse_arn(&rule.arn).is_some_and(is_known) {
+        for rule in rules.iter().filter(|rule| !current.contains(rule)) {
+            if !TargetName::parse_arn(&rule.arn).is_some_and(is_known)
+                || !self.allows_bucket(&rule.arn, bucket)
+            {
                 let message = "A specified destination ARN does not exist or is not well-formed. \
-                    Verify the destination ARN.";
+                    Verify the destination ARN, and that its target allows this bucket.";
                 let error = S3Error::new(ErrorCode::InvalidArgument, message);
                 return Err(error.with_detail("ArgumentValue", &rule.arn));
             }
@@ -243,10 +279,18 @@ impl Notifier {
         let event = || Event::new(occurrence, &context(), self.cluster_state.now());
         let render = || self.renderer.line(&event(), bucket, key);
         self.listeners.publish(occurrence, render);
-        for id in matching_targets(rules, occurrence.name, key) {
+        for id in self.select_targets(rules, occurrence) {
+            let state = self.cluster_state.view();
+            let user = state
+                .buckets
+                .by_id(bucket)
+                .and_then(|(_, it)| it.charged_to.as_deref());
+            let owner = backlog_owner(occurrence.bucket.0, user);
             if let Some(target) = self.targets.read().get(&id) {
                 match target.courier() {
-                    Some(it) => it.send_best_effort(self.renderer.message(&event(), bucket, key)),
+                    Some(it) => {
+                        it.send_best_effort(owner, self.renderer.message(&event(), bucket, key))
+                    }
                     None => drop(target.counters.dropped.fetch_add(1, Relaxed)),
                 }
             }
@@ -274,7 +318,12 @@ impl Notifier {
 
     fn status_including(&self, store: &Store, mut ids: Vec<TargetId>) -> Vec<TargetStatus> {
         let stats = store.queue().stats();
-        ids.extend(stats.iter().filter(|it| it.pending > 0).map(|it| it.target));
+        ids.extend(
+            stats
+                .iter()
+                .filter(|it| it.pending + it.dead_letters > 0)
+                .map(|it| it.target),
+        );
         ids.extend(self.targets.read().keys());
         ids.sort_unstable();
         ids.dedup();
@@ -319,7 +368,9 @@ impl Notifier {
             backlog: stats.pending,
             oldest_seconds: age_ms.unwrap_or(0) / 1000,
             queue_limit: limit.entries_max,
-            is_full: stats.pending >= limit.entries_max,
+            is_full: stats.is_full(limit.entries_max),
+            dead_letters: stats.dead_letters,
+            denied: counters.denied.load(Relaxed),
             overflow: overflow.to_owned(),
             sent: stats.delivered + counters.sent.load(Relaxed),
             failed: stats.failed,
@@ -373,10 +424,11 @@ impl QueueRules for Notifier {
         let configured = |target| Some(self.targets.read().get(&target)?.settings.limit);
         let entry = |target| NewEntry {
             target,
+            owner: Some(backlog_owner(name, bucket.charged_to.as_deref())),
             payload: payload.get_or_insert_with(encode).clone(),
             limit: backlog_limit(configured(target), occurrence.name),
         };
-        let targets = matching_targets(bucket.notification_rules(), occurrence.name, change.key);
+        let targets = self.select_targets(bucket.notification_rules(), &occurrence);
         targets.into_iter().map(entry).collect()
     }
 
@@ -389,6 +441,15 @@ impl QueueRules for Notifier {
         if let Some(occurrence) = name.and_then(|name| Occurrence::of_change(change, name)) {
             self.publish(&[], &occurrence, || change.context.clone());
         }
+    }
+
+    fn summarize(&self, target: TargetId, payload: &[u8]) -> Option<PayloadSummary> {
+        TargetName::from_queue_id(target)?;
+        let event = Event::decode(payload).ok()?;
+        Some(PayloadSummary {
+            bucket: event.bucket,
+            event: event.name,
+        })
     }
 
     fn target_name(&self, target: TargetId) -> Option<String> {

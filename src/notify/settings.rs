@@ -8,10 +8,20 @@ use crate::name::TargetName;
 /// The setting for the length of the backlog.
 pub const LIMIT_KEY: &str = "queue_limit";
 
-/// The setting that every kind of target has in addition to its own.
+/// The settings that every kind of target has in addition to its own.
+pub const COMMON_KEYS: &[SettingKey] = &[OVERFLOW_KEY, BUCKETS_KEY];
+
+const BUCKETS_KEY: SettingKey = SettingKey {
+    name: "buckets",
+    default: "",
+    kind: "csv",
+    description: "buckets that may use this target, such as photos,team-a-*; all by default",
+};
+
+/// The policy for a full backlog.
 ///
 /// Its default is empty rather than `drop`, because setting it also allows a small `queue_limit`.
-pub const OVERFLOW_KEY: SettingKey = SettingKey {
+const OVERFLOW_KEY: SettingKey = SettingKey {
     name: "queue_overflow",
     default: "",
     kind: "reject|drop",
@@ -35,6 +45,8 @@ pub struct TargetSettings {
     pub is_defined: bool,
     /// It also applies while the target is disabled or undefined.
     pub(crate) limit: BacklogLimit,
+    /// The patterns of the buckets that may use the target. They apply in any state, too.
+    pub(crate) buckets: Vec<String>,
 }
 
 impl TargetSettings {
@@ -44,15 +56,42 @@ impl TargetSettings {
         let without_limit = |key: &str| lookup(key).filter(|_| key != LIMIT_KEY);
         let config = TargetConfig::parse(name.kind, &without_limit);
         let (limit, error) = parse_limit(lookup);
-        let config = error.map_or(config, Err);
+        let (buckets, buckets_error) = parse_buckets(lookup);
+        let config = error.or(buckets_error).map_or(config, Err);
         let defining_keys = ["enable", name.kind.endpoint_key()];
         Self {
             is_defined: defining_keys.into_iter().any(|key| lookup(key).is_some()),
             name,
             config,
             limit,
+            buckets,
         }
     }
+
+    /// Returns whether a bucket may send events to the target.
+    pub(crate) fn allows_bucket(&self, bucket: &str) -> bool {
+        self.buckets
+            .iter()
+            .any(|it| it == "*" || auth::wildcard_match(it, bucket))
+    }
+}
+
+/// Returns the valid bucket patterns, and an error if there are others.
+fn parse_buckets(lookup: &dyn Fn(&str) -> Option<String>) -> (Vec<String>, Option<SettingError>) {
+    let text = lookup(BUCKETS_KEY.name).filter(|text| !text.is_empty());
+    let patterns = text
+        .as_deref()
+        .unwrap_or("*")
+        .split(',')
+        .map(|it| it.trim().to_owned());
+    let is_allowed = |it| matches!(it, 'a'..='z' | '0'..='9' | '.' | '-' | '*');
+    let (valid, invalid): (Vec<_>, Vec<_>) =
+        patterns.partition(|it| !it.is_empty() && it.chars().all(is_allowed));
+    let error = invalid.first().map(|_| SettingError {
+        key: BUCKETS_KEY.name,
+        problem: "must be bucket names or patterns with *, separated by commas".to_owned(),
+    });
+    (valid, error)
 }
 
 /// Returns the limit and the first invalid setting, whose default applies instead.
@@ -106,6 +145,26 @@ mod tests {
             limit.when_full,
             config.err().map(|it| it.key),
         )
+    }
+
+    #[test]
+    fn bucket_list_allows_only_matches_even_if_it_is_invalid() {
+        for (list, expected, is_valid) in [
+            ("", [true, true, true], true),
+            ("logs, team-*", [true, false, true], true),
+            ("logs,team/*", [true, false, false], false),
+            (",", [false, false, false], false),
+        ] {
+            let name = TargetName::parse_arn("arn:minio:sqs::a:webhook").unwrap();
+            let settings =
+                TargetSettings::parse(name, &|key| (key == "buckets").then(|| list.into()));
+            let allowed = ["logs", "logs2", "team-a"].map(|it| settings.allows_bucket(it));
+            assert_eq!(
+                (allowed, settings.config.is_ok()),
+                (expected, is_valid),
+                "{list}"
+            );
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use notify::{Kind, LIMIT_KEY, OVERFLOW_KEY, TargetName, TargetSettings};
+use notify::{COMMON_KEYS, Kind, LIMIT_KEY, TargetName, TargetSettings};
 
 use crate::settings::PREFIXES;
 
@@ -37,7 +37,7 @@ pub(crate) fn is_known_variable(variable: &str) -> bool {
         let keys = kind.keys().iter().map(|key| key.name);
         let mut keys = keys
             .chain(kind.variable_aliases().iter().copied())
-            .chain([OVERFLOW_KEY.name]);
+            .chain(COMMON_KEYS.iter().map(|key| key.name));
         keys.any(|key| target_id(variable, &variable_name(kind, key)).is_some())
     })
 }
@@ -49,10 +49,11 @@ pub(crate) fn read(environment: &Variables, stored: &Variables) -> Vec<TargetSet
     let mut targets: Vec<TargetSettings> = Vec::new();
     for kind in Kind::ALL {
         let ids = |variables| {
-            let keys = ["enable", kind.endpoint_key(), LIMIT_KEY, OVERFLOW_KEY.name];
-            let names = keys.map(|key| variable_name(kind, key));
-            names
+            let keys = ["enable", kind.endpoint_key(), LIMIT_KEY]
                 .into_iter()
+                .chain(COMMON_KEYS.iter().map(|key| key.name));
+            let names = keys.map(move |key| variable_name(kind, key));
+            names
                 .flat_map(move |name| values(variables, &name))
                 .map(|(id, _)| id)
         };

@@ -117,8 +117,11 @@ def test_refused_event_is_delivered_once_the_limit_is_raised(server, brokers, na
     )
     s3.put_object(Bucket=bucket, Key="small", Body=b"a")
     assert_received(nats, name, {"small": [1]})
+    arn = f"arn:minio:sqs::{name}:nats"
+    wait_for_status(server, arn, deadLetters=1)
     with nats.connect() as call:
         assert "error" not in call(f"STREAM.UPDATE.{name}", **stream)
+    client(server)("admin", "event", "retry", ALIAS, arn)
     assert_received(nats, name, {"small": [1], "large": [1]})
 
 

@@ -51,7 +51,7 @@ def server(receiver):
     variables = {
         **PUBLIC_METRICS,
         **receiver.variables(auth_token=TOKEN),
-        "MINIO_NOTIFY_WEBHOOK_ENDPOINT_CLOSED": f"http://127.0.0.1:{free_port()}",
+        "MINIO_NOTIFY_WEBHOOK_ENDPOINT_CLOSED": f"http://127.0.0.1:{free_port()}/?token={TOKEN}",
         "MINIO_NOTIFY_WEBHOOK_ENDPOINT_INVALID": "not a URL",
     }
     with Server(variables=variables) as running:
@@ -175,6 +175,16 @@ def test_every_change_of_a_key_arrives_in_order(server, receiver):
     assert [name for name, _ in reads] == ["Get", "Head", "Attributes", "GetRetention", "GetLegalHold"]
 
 
+def test_reads_inside_a_zip_are_events_of_the_archive(server, receiver):
+    s3, bucket = subscribed_bucket(server, event_rule(receiver.arn, ["s3:ObjectAccessed:*"]))
+    s3.put_object(Bucket=bucket, Key="a.zip", Body=build_zip({"b": "text"}))
+    s3.meta.events.register("before-call.s3", lambda params, **_: params["headers"].update({"x-minio-extract": "true"}))
+    s3.get_object(Bucket=bucket, Key="a.zip/b")["Body"].read()
+    s3.head_object(Bucket=bucket, Key="a.zip/b")
+    s3.list_objects_v2(Bucket=bucket, Prefix="a.zip/")
+    assert summarize(receiver.wait_for(bucket, 3)) == [(name, "a.zip") for name in ("Get", "Head", "Get")]
+
+
 def test_expiry_and_bucket_removal_are_events(server, receiver):
     s3, bucket = subscribed_bucket(server, event_rule(receiver.arn, EVERYTHING[1:]))
     s3.put_object(Bucket=bucket, Key="k")
@@ -255,6 +265,7 @@ def test_target_settings_are_checked_and_redacted(server, receiver, mc, new_targ
     target = new_target(f"auth_token={TOKEN}")
     shown = mc("admin", "config", "get", ALIAS, "notify_webhook")
     assert f"notify_webhook:{target.name} " in shown and TOKEN not in shown
+    assert "?token" not in mc("admin", "config", "export", ALIAS)
     for message, *settings in [
         ("failed to connect", f"endpoint=http://127.0.0.1:{free_port()}"),
         ("notify_webhook:new endpoint", "endpoint=nonsense"),
@@ -291,12 +302,68 @@ def test_bucket_that_fills_a_backlog_does_not_stop_other_buckets(server, new_tar
     target = new_target("queue_limit=20", "queue_overflow=reject")
     (s3, busy), (_, quiet) = (subscribed_bucket(server, event_rule(target.arn)) for _ in range(2))
     target.is_up = False
-    for bucket, accepted in (busy, 20), (quiet, 2):
+    for bucket, accepted in (busy, 20), (quiet, 20):
         for number in range(accepted):
             s3.put_object(Bucket=bucket, Key=str(number))
         assert_error("ServiceUnavailable", s3.put_object, Bucket=bucket, Key="rejected")
     target.is_up = True
-    wait_for_status(server, target.arn, backlog=0, sent=22)
+    wait_for_status(server, target.arn, backlog=0, sent=40)
+
+
+def test_refused_events_of_a_recreated_bucket_stop_no_other_owner(server, mc, new_target):
+    target = new_target("queue_limit=20", "queue_overflow=reject")
+    s3, other = subscribed_bucket(server, event_rule(target.arn))
+    user, _ = new_user(server, new_policy(server, statement("Allow", "s3:*", "tenant-*")))
+    tenant = server.client(user=user, secret=SECRET, retries={"max_attempts": 0})
+    target.bucket_errors = {"tenant-a": 400, "tenant-b": 400}
+    target.responding.clear()
+    for bucket in ["tenant-a", "tenant-b"] * 15:
+        tenant.create_bucket(Bucket=bucket)
+        put_event_rules(tenant, bucket, event_rule(target.arn, ["s3:ObjectCreated:*"]))
+        for key in "xy":
+            with contextlib.suppress(tenant.exceptions.ClientError):
+                tenant.put_object(Bucket=bucket, Key=key)
+                tenant.delete_object(Bucket=bucket, Key=key)
+        tenant.delete_bucket(Bucket=bucket)
+    target.responding.set()
+    s3.put_object(Bucket=other, Key="kept")
+    wait_for_status(server, target.arn, deadLetters=20, backlog=0, sent=1, dropped=0)
+    assert MetricsPage(server, "v2/metrics/node").total("sarsen_notify_target_dead_letters") == 20
+
+    def event(*arguments):
+        return mc("admin", "event", *arguments, ALIAS, target.arn)
+
+    target.bucket_errors = {other: 500}
+    s3.put_object(Bucket=other, Key="waiting")
+    server.stop()
+    server.start()
+    assert event("ls").count("dead letter ") == 20
+    assert "Discarded 10 events" in event("purge", "--force", "--bucket", "tenant-a")
+    assert "Queued 10 events" in event("retry")
+    assert "Discarded 0 events" in event("purge", "--force", "--dead-letters")
+    target.wait_for("tenant-b", 10)
+    assert "Discarded 1 event" in event("purge", "--force", "--bucket", other)
+    assert not target.records("tenant-a")
+
+
+def test_bucket_list_applies_to_new_rules_imports_and_existing_rules(server, mc, new_target):
+    target = new_target()
+    (s3, allowed), (_, denied) = (subscribed_bucket(server, event_rule(target.arn, EVERYTHING)) for _ in range(2))
+    configure(mc, target, f"buckets={allowed},team-*")
+    for bucket in denied, allowed:
+        s3.put_object(Bucket=bucket, Key="k")
+        s3.head_object(Bucket=bucket, Key="k")
+        offered = admin_request(server, "GET", "events/status", query=f"bucket={bucket}")["targets"]
+        assert any(it["arn"] == target.arn for it in offered) == (bucket == allowed)
+    wait_for_status(server, target.arn, sent=2, denied=2, backlog=0)
+    assert not target.records(denied)
+    assert_error("InvalidArgument", lambda: put_event_rules(s3, denied, event_rule(target.arn, prefix="new")))
+    put_event_rules(s3, denied, *s3.get_bucket_notification_configuration(Bucket=denied)["QueueConfigurations"])
+    archive = admin_request(server, "GET", "export-bucket-metadata", query=f"bucket={allowed}")
+    document = zipfile.ZipFile(io.BytesIO(archive)).read(f"{allowed}/notification.xml")
+    files = {f"{bucket}/notification.xml": document for bucket in ("team-a", "stranger")}
+    report = admin_request(server, "PUT", "import-bucket-metadata", build_zip(files))["buckets"]
+    assert UNKNOWN_ARN in report["stranger"]["error"] and not report["team-a"].get("error")
 
 
 def test_full_backlog_rejects_writes_or_counts_dropped_events(server, mc, new_target):

@@ -1,7 +1,7 @@
 //! The interface through which the admin API manages notification targets.
 
 use admin_types::events::{EventStatus, TargetStatus};
-use notify::{Notifier, TargetName};
+use notify::{Notifier, QueueAction, QueueReport, QueueSelection};
 
 use crate::deployment::AdminFuture;
 
@@ -16,10 +16,14 @@ pub trait EventControl {
     /// Returns the status of the targets, summed over the nodes that respond.
     fn event_status(&self) -> AdminFuture<EventStatus>;
 
-    /// Discards the backlog of a target on all nodes, and returns its length.
+    /// Lists, retries or discards undelivered events on all nodes.
     ///
     /// # Errors
     ///
-    /// Returns the reason if some events may remain.
-    fn purge_events(&self, target: &TargetName) -> AdminFuture<Result<u64, String>>;
+    /// Returns the reason if the action may have missed some events.
+    fn manage_events(
+        &self,
+        action: QueueAction,
+        selection: QueueSelection,
+    ) -> AdminFuture<Result<QueueReport, String>>;
 }

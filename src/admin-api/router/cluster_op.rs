@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 
 use auth::Action;
 use http::Method;
+use notify::QueueAction;
 use s3_types::{ErrorCode, Query, S3Error, decode_path};
 use types::BucketName;
 
 use crate::buckets::{self, dry_run, quota};
 use crate::cluster::damage::DamageRequest;
+use crate::cluster::events::BacklogOp;
 use crate::cluster::heal::{self, HealOp};
 use crate::cluster::service::{self, ServiceReply};
 use crate::cluster::update::{UpdateOp, parse_options};
@@ -75,13 +77,16 @@ pub(crate) enum ClusterOp {
     ServerInfo,
     StorageInfo,
     DataUsage,
-    GetQuota(String),
+    GetQuota {
+        name: String,
+        with_usage: bool,
+    },
     SetQuota(String),
     /// Evaluates the lifecycle rules in the body, from a marker on.
     DryRunLifecycle(BucketName, Option<String>),
-    EventStatus,
-    /// Discards the backlog of the notification target with this ARN.
-    PurgeEvents(String),
+    /// Returns the notification targets, or those that this bucket may use.
+    EventStatus(Option<String>),
+    EventBacklog(BacklogOp),
     Diagnostic(DiagnosticOp),
     /// Exports users, groups, policies and service accounts.
     ExportIam,
@@ -127,6 +132,7 @@ impl ClusterOp {
             let name = query.value("bucket").filter(|name| !name.is_empty());
             name.map(str::to_owned)
         };
+        let backlog = |action| Self::EventBacklog(BacklogOp::parse(action, query));
         let required_bucket = || bucket().ok_or(ErrorCode::XMinioAdminInvalidArgument);
         let pool = || {
             let name = query.value("pool").filter(|name| !name.is_empty());
@@ -150,11 +156,16 @@ impl ClusterOp {
             ("GET", "info") => Self::ServerInfo,
             ("GET", "storageinfo") => Self::StorageInfo,
             ("GET", "datausageinfo") => Self::DataUsage,
-            ("GET", "get-bucket-quota") => Self::GetQuota(required_bucket()?),
+            ("GET", "get-bucket-quota") => Self::GetQuota {
+                name: required_bucket()?,
+                with_usage: query.value("usage") == Some("true"),
+            },
             ("PUT", "set-bucket-quota") => Self::SetQuota(required_bucket()?),
             ("POST", "lifecycle/dry-run") => parse_dry_run(&required_bucket()?, query)?,
-            ("GET", "events/status") => Self::EventStatus,
-            ("POST", "events/purge") => Self::PurgeEvents(query.value("arn").unwrap_or("").into()),
+            ("GET", "events/status") => Self::EventStatus(bucket()),
+            ("GET", "events/list") => backlog(QueueAction::List),
+            ("POST", "events/retry") => backlog(QueueAction::Retry),
+            ("POST", "events/purge" | "events/purge-selected") => backlog(QueueAction::Purge),
             ("GET", "export-iam") => Self::ExportIam,
             ("PUT", "import-iam") => Self::ImportIam(ImportResponse::StatusOnly),
             ("PUT", "import-iam-v2") => Self::ImportIam(ImportResponse::Report),
@@ -192,10 +203,10 @@ impl ClusterOp {
     pub(crate) fn required_access(&self) -> RequiredAccess {
         let any_of: &[Action] = match self {
             Self::AccountInfo => &[Action::ListAllMyBuckets],
-            Self::ServerInfo | Self::EventStatus => &[Action::ServerInfo],
+            Self::ServerInfo | Self::EventStatus(_) => &[Action::ServerInfo],
             Self::StorageInfo => &[Action::StorageInfo],
             Self::DataUsage => &[Action::DataUsageInfo],
-            Self::GetQuota(_) => &[Action::GetBucketQuota],
+            Self::GetQuota { .. } => &[Action::GetBucketQuota],
             Self::SetQuota(_) => &[Action::SetBucketQuota],
             Self::DryRunLifecycle(..) => &[Action::PutLifecycleConfiguration],
             Self::Diagnostic(op) => op.required_actions(),
@@ -219,7 +230,7 @@ impl ClusterOp {
             Self::StartRebalance | Self::RebalanceStatus | Self::StopRebalance => {
                 &[Action::Rebalance]
             }
-            Self::Settings(_) | Self::Providers(_) | Self::PurgeEvents(_) => {
+            Self::Settings(_) | Self::Providers(_) | Self::EventBacklog(_) => {
                 &[Action::ConfigUpdate]
             }
         };
@@ -233,7 +244,7 @@ impl ClusterOp {
     /// Returns the only bucket that the request affects, if policies can limit it to buckets.
     pub(crate) fn bucket(&self) -> Option<BucketName> {
         match self {
-            Self::GetQuota(name)
+            Self::GetQuota { name, .. }
             | Self::SetQuota(name)
             | Self::ExportBuckets(Some(name))
             | Self::ImportBuckets(Some(name)) => BucketName::parse(name).ok(),
@@ -253,11 +264,11 @@ impl ClusterOp {
             Self::ServerInfo => info::info(ctx).await,
             Self::StorageInfo => info::storage_info(ctx),
             Self::DataUsage => info::data_usage(ctx).await,
-            Self::GetQuota(bucket) => quota::info(&bucket, ctx),
+            Self::GetQuota { name, with_usage } => quota::info(&name, with_usage, ctx).await,
             Self::SetQuota(bucket) => quota::set(bucket, ctx).await,
             Self::DryRunLifecycle(bucket, marker) => dry_run::lifecycle(bucket, marker, ctx).await,
-            Self::EventStatus => events::status(ctx).await,
-            Self::PurgeEvents(arn) => events::purge(&arn, ctx).await,
+            Self::EventStatus(bucket) => events::status(bucket, ctx).await,
+            Self::EventBacklog(op) => op.handle(ctx).await,
             Self::Diagnostic(op) => op.handle(ctx).await,
             Self::ExportIam => export::export_iam(ctx),
             Self::ImportIam(format) => import::import_iam(format, ctx).await,

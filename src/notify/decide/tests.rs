@@ -205,6 +205,7 @@ fn outcomes(batch: &str) -> String {
         DeliveryOutcome::Delivered => "done",
         DeliveryOutcome::Unavailable(_) => "pause",
         DeliveryOutcome::Retry(_) => "retry",
+        DeliveryOutcome::Refused(_) => "refuse",
         DeliveryOutcome::Rejected(_) => "drop",
     };
     let words = || batch.split(' ');
@@ -218,15 +219,28 @@ fn outcomes(batch: &str) -> String {
 #[test]
 fn target_pauses_only_if_the_whole_batch_must_be_retried() {
     assert_eq!(outcomes("down down"), "pause pause");
-    assert_eq!(outcomes("refused down"), "retry pause");
+    assert_eq!(outcomes("refused down"), "refuse pause");
     assert_eq!(outcomes("down ok"), "retry done");
     assert_eq!(outcomes("rejected down"), "drop retry");
-    assert_eq!(outcomes("refused"), "retry");
+    assert_eq!(outcomes("refused"), "refuse");
 }
 
 #[test]
 fn corrupt_or_unsent_entry_does_not_take_the_result_of_another() {
-    assert_eq!(outcomes("corrupt ok refused"), "drop done retry");
+    assert_eq!(outcomes("corrupt ok refused"), "drop done refuse");
     assert_eq!(outcomes("corrupt down"), "drop pause");
     assert_eq!(outcomes("ok unsent corrupt"), "done");
+}
+
+#[test]
+fn owner_is_the_charged_user_or_else_the_bucket_name() {
+    assert_eq!(
+        backlog_owner("a", Some("ann")),
+        backlog_owner("b", Some("ann"))
+    );
+    assert_ne!(backlog_owner("a", None), backlog_owner("b", None));
+    assert_ne!(
+        backlog_owner("ann", None),
+        backlog_owner("ann", Some("ann"))
+    );
 }

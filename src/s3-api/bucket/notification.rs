@@ -31,7 +31,7 @@ pub(crate) async fn put(
     );
     handler
         .notifier
-        .check_rules(&rules, bucket.notification_rules())?;
+        .check_rules(op.bucket.as_str(), &rules, bucket.notification_rules())?;
     let command = settings::command(&op, BucketSetting::notification(rules));
     configure(handler, &op, &req, command).await?;
     let synced = sync_leaseholders(&handler.cluster_state, &handler.store).await;

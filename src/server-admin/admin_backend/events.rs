@@ -9,6 +9,7 @@ use notify::{Notifier, Target, TargetName, find_subscriber};
 use proto::admin as pb;
 use server_certs::trust::client_config;
 use server_config::Config;
+use store::{QueueAction, QueueReport, QueueSelection};
 
 use super::ClusterAdmin;
 use crate::node_admin::from_document;
@@ -47,9 +48,16 @@ impl EventControl for ClusterAdmin {
         })
     }
 
-    fn purge_events(&self, target: &TargetName) -> AdminFuture<Result<u64, String>> {
-        let (store, id) = (Arc::clone(&self.node.store), target.queue_id());
-        Box::pin(async move { store.queue().purge(id).await.map_err(|it| it.to_string()) })
+    fn manage_events(
+        &self,
+        action: QueueAction,
+        selection: QueueSelection,
+    ) -> AdminFuture<Result<QueueReport, String>> {
+        let store = Arc::clone(&self.node.store);
+        Box::pin(async move {
+            let report = store.queue().manage(action, selection).await;
+            report.map_err(|it| it.to_string())
+        })
     }
 }
 

@@ -26,7 +26,7 @@ type TargetFamily = (
     fn(&TargetStatus) -> u64,
 );
 
-const TARGET_FAMILIES: [TargetFamily; 7] = [
+const TARGET_FAMILIES: [TargetFamily; 9] = [
     (
         "minio_notify_target_total_events",
         Some("minio_notify_events_sent_total"),
@@ -66,7 +66,7 @@ const TARGET_FAMILIES: [TargetFamily; 7] = [
         "sarsen_notify_target_queue_limit",
         None,
         GAUGE,
-        "Limit of this node's backlog.",
+        "Limit of each owner's backlog on this node.",
         |target| target.queue_limit,
     ),
     (
@@ -75,6 +75,20 @@ const TARGET_FAMILIES: [TargetFamily; 7] = [
         GAUGE,
         "Age of the oldest event in this node's backlog.",
         |target| target.oldest_seconds,
+    ),
+    (
+        "sarsen_notify_target_dead_letters",
+        None,
+        GAUGE,
+        "Events that the target kept refusing, and that wait for a retry or purge.",
+        |target| target.dead_letters,
+    ),
+    (
+        "sarsen_notify_target_denied_total",
+        None,
+        COUNTER,
+        "Events that were skipped because the target does not allow their bucket.",
+        |target| target.denied,
     ),
 ];
 

@@ -1,9 +1,11 @@
-//! `admin event`: shows the notification targets, and discards their backlogs.
+//! `admin event`: shows the notification targets, and manages their undelivered events.
 
 use std::time::Duration;
 
-use admin_types::events::{EventStatus, PurgeResult, TargetStatus};
-use clap::Subcommand;
+use admin_types::events::{
+    EventList, EventStatus, PurgeResult, RetryResult, TargetStatus, UndeliveredEvent,
+};
+use clap::{Args, Subcommand};
 use http::Method;
 use s3_client::AdminRequest;
 use serde_json::json;
@@ -21,37 +23,131 @@ pub(crate) enum EventCommand {
         /// Server alias.
         alias: String,
     },
-    /// Discard the undelivered events of a target. This cannot be undone.
+    /// List up to 1,000 undelivered events of a target.
+    #[command(visible_alias = "list")]
+    Ls {
+        #[command(flatten)]
+        selection: EventSelection,
+        /// List only the events that the target kept refusing.
+        #[arg(long)]
+        dead_letters: bool,
+    },
+    /// Send the dead letters of a target again.
+    Retry {
+        #[command(flatten)]
+        selection: EventSelection,
+    },
+    /// Discard the backlog and the dead letters of a target. This cannot be undone.
     Purge {
-        /// Server alias.
-        alias: String,
-        /// The target, such as arn:minio:sqs::primary:webhook.
-        arn: String,
+        #[command(flatten)]
+        selection: EventSelection,
+        /// Discard only the events that the target kept refusing.
+        #[arg(long)]
+        dead_letters: bool,
         /// Confirm that the events are to be lost.
         #[arg(long, required = true)]
         force: bool,
     },
 }
 
+/// The arguments that select undelivered events.
+#[derive(Args)]
+pub(crate) struct EventSelection {
+    /// Server alias.
+    alias: String,
+    /// The target, such as arn:minio:sqs::primary:webhook.
+    arn: String,
+    /// Select only the events of this bucket, which may have been deleted.
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    bucket: Option<String>,
+}
+
 impl EventCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (Self::Status { alias } | Self::Purge { alias, .. }) = &self;
+        let alias = match &self {
+            Self::Status { alias } => alias,
+            Self::Ls { selection, .. }
+            | Self::Retry { selection }
+            | Self::Purge { selection, .. } => &selection.alias,
+        };
         let client = session.client(&session.parse_remote(alias)?.alias)?;
+        let select = |method, path, selection: &EventSelection, dead_letters: bool| {
+            let mut request = AdminRequest::new(&client, method, path).query("arn", &selection.arn);
+            if let Some(bucket) = &selection.bucket {
+                request = request.query("bucket", bucket);
+            }
+            if dead_letters {
+                request = request.query("dead-letters", "true");
+            }
+            request
+        };
         match &self {
             Self::Status { .. } => {
                 let request = AdminRequest::new(&client, Method::GET, "events/status");
                 let (status, record) = request.read_document().await?;
                 session.output.print(record, format_status(&status))
             }
-            Self::Purge { arn, .. } => {
-                let request = AdminRequest::new(&client, Method::POST, "events/purge");
-                let PurgeResult { purged } = request.query("arn", arn).read_json().await?;
+            Self::Ls {
+                selection,
+                dead_letters,
+            } => {
+                let request = select(Method::GET, "events/list", selection, *dead_letters);
+                let (list, record) = request.read_document().await?;
+                session.output.print(record, format_list(&list))
+            }
+            Self::Retry { selection } => {
+                let request = select(Method::POST, "events/retry", selection, true);
+                let RetryResult { retried } = request.read_json().await?;
+                let arn = &selection.arn;
+                let line = format!("Queued {} for {arn} again.", format_count(retried, "event"));
+                session
+                    .output
+                    .print(json!({ "arn": arn, "retried": retried }), line)
+            }
+            Self::Purge {
+                selection,
+                dead_letters,
+                ..
+            } => {
+                // An older server would ignore the filters of `events/purge`, and discard everything.
+                let path = if *dead_letters || selection.bucket.is_some() {
+                    "events/purge-selected"
+                } else {
+                    "events/purge"
+                };
+                let request = select(Method::POST, path, selection, *dead_letters);
+                let PurgeResult { purged } = request.read_json().await?;
+                let arn = &selection.arn;
                 let line = format!("Discarded {} of {arn}.", format_count(purged, "event"));
-                let record = json!({ "arn": arn, "purged": purged });
-                session.output.print(record, line)
+                session
+                    .output
+                    .print(json!({ "arn": arn, "purged": purged }), line)
             }
         }
     }
+}
+
+fn format_list(list: &EventList) -> String {
+    if list.events.is_empty() {
+        return "No undelivered events match.".to_owned();
+    }
+    let row = |it: &UndeliveredEvent| {
+        let state = if it.is_dead_letter {
+            "dead letter"
+        } else {
+            "waiting"
+        };
+        let object = format!("{}/{}", it.bucket, it.key.escape_debug());
+        [it.time.clone(), state.to_owned(), it.name.clone(), object]
+    };
+    let mut text = format_table(
+        ["TIME", "STATE", "EVENT", "OBJECT"],
+        list.events.iter().map(row).collect(),
+    );
+    if list.is_truncated {
+        text.push_str("\nThere are more events than are shown.");
+    }
+    text
 }
 
 fn format_status(status: &EventStatus) -> String {
@@ -64,9 +160,20 @@ fn format_status(status: &EventStatus) -> String {
             if it.backlog > 0 { oldest } else { "-".into() },
             it.sent.to_string(),
             it.dropped.to_string(),
+            it.denied.to_string(),
+            it.dead_letters.to_string(),
         ]
     };
-    let heading = ["ARN", "STATE", "BACKLOG", "OLDEST", "SENT", "DROPPED"];
+    let heading = [
+        "ARN",
+        "STATE",
+        "BACKLOG",
+        "OLDEST",
+        "SENT",
+        "DROPPED",
+        "DENIED",
+        "DEAD LETTERS",
+    ];
     let mut lines = vec![match status.targets.is_empty() {
         true => "No notification target is configured.".to_owned(),
         false => format_table(heading, status.targets.iter().map(row).collect()),
