@@ -7,24 +7,21 @@ use auth::SecretKey;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::request::Builder;
-use http::{Method, Request, StatusCode, Uri};
+use http::{Method, Request, Response, StatusCode, Uri};
 use http_client::Client;
 use rustls::ClientConfig;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_LEN_MAX: usize = 256 * 1024;
 
-/// Fetches `url` with an optional bearer token. Any status other than 200 is an error.
+/// Fetches `url` with an optional bearer token, on a new connection.
 pub(crate) async fn fetch(
     url: &Uri,
     token: Option<&SecretKey>,
     tls: &ClientConfig,
-) -> io::Result<Bytes> {
+) -> io::Result<Response<Bytes>> {
     let authorization = token.map(|token| format!("Bearer {}", token.reveal()));
-    match send_request(Method::GET, url, authorization, Bytes::new(), tls).await? {
-        (StatusCode::OK, body) => Ok(body),
-        (status, _) => Err(io::Error::other(format!("the server returned {status}"))),
-    }
+    send(Request::get(url), authorization, Bytes::new(), tls).await
 }
 
 /// Sends a request with an optional `Authorization` header, on a new connection.
@@ -39,7 +36,8 @@ pub(crate) async fn send_request(
     if !body.is_empty() {
         request = request.header(CONTENT_TYPE, "application/json");
     }
-    send(request, authorization, body, tls).await
+    let response = send(request, authorization, body, tls).await?;
+    Ok((response.status(), response.into_body()))
 }
 
 /// Posts a URL-encoded form with an optional `Authorization` header, on a new connection.
@@ -48,7 +46,7 @@ pub(crate) async fn post_form(
     authorization: Option<String>,
     form: String,
     tls: &ClientConfig,
-) -> io::Result<(StatusCode, Bytes)> {
+) -> io::Result<Response<Bytes>> {
     let request = Request::post(url).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
     send(request, authorization, form.into(), tls).await
 }
@@ -58,13 +56,12 @@ async fn send(
     authorization: Option<String>,
     body: Bytes,
     tls: &ClientConfig,
-) -> io::Result<(StatusCode, Bytes)> {
+) -> io::Result<Response<Bytes>> {
     let mut request = request.header(ACCEPT, "application/json");
     if let Some(authorization) = authorization {
         request = request.header(AUTHORIZATION, authorization);
     }
     let request = request.body(body).map_err(io::Error::other)?;
     let client = Client::new(tls.clone(), REQUEST_TIMEOUT)?;
-    let response = client.fetch(request, RESPONSE_LEN_MAX).await?;
-    Ok((response.status(), response.into_body()))
+    client.fetch(request, RESPONSE_LEN_MAX).await
 }

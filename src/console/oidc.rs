@@ -171,10 +171,13 @@ async fn finish(
 ) -> Result<ConsoleResponse, Failure> {
     let settings = ctx.console.backend.settings();
     let provider = find_provider(&settings, &pending.provider).ok_or(Failure::Unavailable)?;
-    let code = ctx.query.value("code").ok_or(Failure::Refused)?;
-    let log = |error: &str| {
-        let (provider, from) = (&provider.config().discovery_url, ctx.caller.address.ip());
-        tracing::warn!(%provider, %from, error, "OIDC sign-in to the console failed");
+    let from = Some(ctx.caller.address.ip());
+    let log = |error: &str| provider.log_failure("OIDC sign-in to the console failed", from, error);
+    let Some(code) = ctx.query.value("code") else {
+        let error = ctx.query.value("error").unwrap_or("no authorization code");
+        let description = ctx.query.value("error_description").unwrap_or_default();
+        log(&format!("the provider returned {error}: {description}"));
+        return Err(Failure::Refused);
     };
     // Any caller can get this far, so the requests to the provider are limited like passwords.
     let attempt = ctx

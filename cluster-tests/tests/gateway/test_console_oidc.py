@@ -6,7 +6,7 @@ import uuid
 import pytest
 from Crypto.PublicKey import RSA
 
-from harness import Server, free_port
+from harness import Server, free_port, wait_until
 from harness.gateway import CROSS_SITE, Gateway, failure, succeed, with_console
 from harness.identity_providers import CLIENT_SECRET, Provider, trust_ca
 
@@ -94,3 +94,10 @@ def test_password_works_while_a_provider_is_down(server):
     gateway = Gateway(server)
     assert failure(start(gateway, provider="down")) == (503, "ServiceUnavailable")
     assert gateway.sign_in().is_signed_in()
+
+
+def test_provider_errors_are_logged(server):
+    gateway = Gateway(server)
+    params = {"state": authorize(server, gateway)["state"], "error": "invalid_scope", "error_description": "No\n such"}
+    assert finish(gateway, params).endswith("oidc-refused")
+    wait_until("the error is logged", lambda: "invalid_scope: No such" in server.log.read_text())

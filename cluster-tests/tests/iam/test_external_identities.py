@@ -20,6 +20,7 @@ from harness.certificates import create_ca, issue_certificate
 from harness.cli import client
 from harness.iam import admin, assert_admin_error, new_user
 from harness.identity_providers import (
+    OidcHandler,
     Plugin,
     assume,
     oidc_server,
@@ -28,6 +29,7 @@ from harness.identity_providers import (
     try_login,
     unsigned_sts,
 )
+from harness.raw_http import raw_connection
 from harness.sts import ROLE, revoke_user_sessions, session_admin
 from harness.tls import TlsServer
 
@@ -74,6 +76,25 @@ def test_oidc_claims_determine_permissions():
         mc("idp", "openid", "accesskey", "sts-revoke", "mycluster1")
         assert_error("InvalidTokenId", ann.list_buckets)
         assert_equal(json.loads(admin(server).user_list()).keys(), {name}, "built-in users")
+
+
+def test_disconnect_does_not_cancel_the_fetch_of_signing_keys():
+    fetching = threading.Event()
+
+    class SlowHandler(OidcHandler):
+        def do_GET(self):
+            fetching.set()
+            time.sleep(0.3)
+            super().do_GET()
+
+    with oidc_server() as (server, provider):
+        provider.RequestHandlerClass = SlowHandler
+        query = f"Action=AssumeRoleWithWebIdentity&Version=2011-06-15&WebIdentityToken={provider.token(aud='other')}"
+        with raw_connection(server) as connection:
+            connection.sendall(f"POST /?{query} HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n".encode())
+            assert fetching.wait(20)
+        status, fields = unsigned_sts(server, "WebIdentity", WebIdentityToken=provider.token())
+        assert status == 200, fields
 
 
 def test_role_policy_overrides_token_claims():

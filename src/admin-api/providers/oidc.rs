@@ -2,37 +2,37 @@
 //!
 //! A token signed by the provider states a federated user's identity and policies.
 
+mod cache;
 pub(crate) mod code_flow;
+mod errors;
 #[cfg(feature = "fuzz")]
 pub(crate) mod fuzz;
 mod token;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::time::Duration;
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
 
 use auth::{Owner, SecretKey, built_in};
 use cluster_state::Identities;
-use http::Uri;
 use http::uri::Scheme;
+use http::{StatusCode, Uri};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use s3_types::{ErrorCode, S3Error};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use tokio::sync::Mutex;
 use tokio::time::Instant;
 use types::Timestamp;
 
+use self::cache::RefreshingCache;
 use self::code_flow::{CodeFlowConfig, CodeFlowMetadata};
+use self::errors::{LogLimiter, describe_response, sanitize};
 use self::token::{Jwk, Token};
 use crate::outbound::fetch;
 use crate::providers::ROLE_ARN_PREFIX;
-
-/// How long signing keys are cached. This bounds how long a revoked key is accepted.
-const JWKS_TTL: Duration = Duration::from_secs(3600);
-/// Minimum time between key refreshes, so that forged tokens cannot flood the provider.
-const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(5);
 
 /// Configuration of an OIDC provider.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -134,21 +134,17 @@ pub(crate) async fn authenticate(
 pub struct OidcProvider {
     config: OidcConfig,
     tls: ClientConfig,
-    cache: Mutex<ProviderCache>,
+    cache: OnceLock<RefreshingCache<ProviderMetadata>>,
+    log_limiter: Mutex<LogLimiter>,
 }
 
 /// The cached discovery document and signing keys.
-#[derive(Default)]
-struct ProviderCache {
+struct ProviderMetadata {
     issuer: String,
     keys: Vec<Jwk>,
     /// The userinfo endpoint.
     userinfo: Option<Uri>,
     code_flow: CodeFlowMetadata,
-    /// Time of the last successful refresh.
-    fetched_at: Option<Instant>,
-    /// Time of the last refresh attempt.
-    attempted_at: Option<Instant>,
 }
 
 #[derive(Deserialize)]
@@ -166,12 +162,13 @@ struct KeySet {
 }
 
 impl OidcProvider {
-    /// Creates the provider. Its keys are fetched on the first login.
+    /// Creates the provider. Its keys are fetched on the first login, and then periodically.
     pub fn new(config: OidcConfig, tls: ClientConfig) -> Self {
         Self {
             config,
             tls,
-            cache: Mutex::default(),
+            cache: OnceLock::new(),
+            log_limiter: Mutex::default(),
         }
     }
 
@@ -186,7 +183,9 @@ impl OidcProvider {
     ///
     /// Fails if the discovery document or the signing keys cannot be fetched.
     pub async fn probe(&self) -> io::Result<()> {
-        self.discover().await.map(drop)
+        discover(&self.config.discovery_url, &self.tls)
+            .await
+            .map(drop)
     }
 
     /// Authenticates a user whose token this provider issued for this server.
@@ -198,32 +197,21 @@ impl OidcProvider {
     ) -> Result<OidcUser, S3Error> {
         let token =
             Token::parse(credentials.token.reveal()).ok_or(ErrorCode::InvalidIdentityToken)?;
-        let mut cache = self.cache.lock().await;
-        let is_fresh =
-            |cache: &ProviderCache| cache.fetched_at.is_some_and(|at| at.elapsed() < JWKS_TTL);
-        let is_signed = |cache: &ProviderCache| {
-            let mut keys = cache.keys.iter().filter(|key| token.matches_key(key));
-            keys.any(|key| token.is_signed_by(key))
-        };
-        // Not all tokens have a key ID, so a failed signature check may be the only sign of a key
-        // rotation.
-        if !is_fresh(&cache) || !is_signed(&cache) {
-            self.refresh(&mut cache).await;
-        }
-        if !is_fresh(&cache) {
-            return Err(ErrorCode::ServiceUnavailable.into());
-        }
-        if !is_signed(&cache) {
-            return Err(ErrorCode::InvalidIdentityToken.into());
-        }
-        let mut claims = token.validate_claims(&cache.issuer, &self.config.client_id, now)?;
-        let url = cache.userinfo.clone();
-        drop(cache);
+        let metadata = self.verify_signature(&token).await?;
+        let mut claims = token.validate_claims(&metadata.issuer, &self.config.client_id, now)?;
         if self.config.use_userinfo {
+            let url = metadata.userinfo.clone();
             let userinfo = self.fetch_userinfo(url, credentials).await?;
             claims
                 .merge_userinfo(userinfo)
                 .ok_or(ErrorCode::InvalidIdentityToken)?;
+        }
+        if let Some(claim) = claims.find_omitted() {
+            let reason = format!(
+                "The provider left the claim `{claim}` out of the token, so policies cannot be \
+                 evaluated. Configure it to send fewer values."
+            );
+            return Err(S3Error::new(ErrorCode::AccessDenied, reason));
         }
         let role = self.config.role_policies.clone();
         let policies = role.unwrap_or_else(|| {
@@ -255,76 +243,102 @@ impl OidcProvider {
         let access_token = credentials.access_token.as_ref().ok_or_else(missing)?;
         let no_endpoint = || io::Error::other("the discovery document has no userinfo endpoint");
         let fetched = match url.ok_or_else(no_endpoint) {
-            Ok(url) => self.fetch_json(&url, Some(access_token)).await,
+            Ok(url) => fetch_json(&url, Some(access_token), &self.tls).await,
             Err(error) => Err(error),
         };
         fetched.map_err(|error| {
-            let provider = &self.config.discovery_url;
-            tracing::warn!(%provider, %error, "failed to fetch OIDC user info");
+            self.log_failure("failed to fetch OIDC user info", None, &error.to_string());
             ErrorCode::InvalidIdentityToken.into()
         })
     }
 
-    async fn refresh(&self, cache: &mut ProviderCache) {
-        if cache
-            .attempted_at
-            .is_some_and(|attempted_at| attempted_at.elapsed() < REFRESH_INTERVAL_MIN)
-        {
-            return;
+    /// Verifies a token's signature, and returns the metadata that holds its key.
+    async fn verify_signature(
+        &self,
+        token: &Token<'_>,
+    ) -> Result<Arc<ProviderMetadata>, ErrorCode> {
+        let is_signed = |metadata: &Arc<ProviderMetadata>| {
+            let mut keys = metadata.keys.iter().filter(|key| token.matches_key(key));
+            keys.any(|key| token.is_signed_by(key))
+        };
+        if let Some(metadata) = self.cache().get().filter(is_signed) {
+            return Ok(metadata);
         }
-        let attempted_at = Some(Instant::now());
-        cache.attempted_at = attempted_at;
-        match self.discover().await {
-            Ok(fetched) => {
-                *cache = ProviderCache {
-                    fetched_at: attempted_at,
-                    attempted_at,
-                    ..fetched
-                }
-            }
-            Err(error) => {
-                let provider = &self.config.discovery_url;
-                tracing::warn!(%provider, %error, "failed to fetch OIDC signing keys");
-            }
+        // Not all tokens have a key ID, so a failed signature check may be the only sign of a key
+        // rotation.
+        match self.cache().refresh().await {
+            Some(metadata) if is_signed(&metadata) => Ok(metadata),
+            Some(_) => Err(ErrorCode::InvalidIdentityToken),
+            None => Err(ErrorCode::ServiceUnavailable),
         }
     }
 
-    /// Fetches the discovery document and the signing keys.
-    async fn discover(&self) -> io::Result<ProviderCache> {
-        let url = &self.config.discovery_url;
-        let discovery: DiscoveryDocument = self.fetch_json(url, None).await?;
-        let parse_url = |text: &str| self.parse_endpoint(text);
-        let set: KeySet = self
-            .fetch_json(&parse_url(&discovery.jwks_uri)?, None)
-            .await?;
-        let userinfo = discovery.userinfo_endpoint.as_deref().map(parse_url);
-        Ok(ProviderCache {
-            issuer: discovery.issuer,
-            keys: set.keys,
-            userinfo: userinfo.transpose()?,
-            code_flow: discovery.code_flow,
-            ..ProviderCache::default()
+    /// Returns the cache, and starts its task on first use.
+    fn cache(&self) -> &RefreshingCache<ProviderMetadata> {
+        self.cache.get_or_init(|| {
+            let (url, tls) = (self.config.discovery_url.clone(), self.tls.clone());
+            RefreshingCache::spawn(move || discover_or_log(url.clone(), tls.clone()))
         })
     }
 
-    /// Parses a URL of the discovery document, which must not downgrade from HTTPS.
-    fn parse_endpoint(&self, text: &str) -> io::Result<Uri> {
-        let url: Uri = text.parse().map_err(io::Error::other)?;
-        let is_https = |url: &Uri| url.scheme() == Some(&Scheme::HTTPS);
-        match is_https(&self.config.discovery_url) && !is_https(&url) {
-            true => Err(io::Error::other(
-                "the discovery document refers to a URL without HTTPS",
-            )),
-            false => Ok(url),
-        }
+    /// Logs a failed sign-in, within limits on length and rate. `error` must not contain tokens.
+    pub fn log_failure(&self, event: &'static str, from: Option<IpAddr>, error: &str) {
+        let Some(suppressed) = self.log_limiter.lock().admit(Instant::now()) else {
+            return;
+        };
+        let provider = &self.config.discovery_url;
+        let from = from.map(tracing::field::display);
+        tracing::warn!(%provider, from, error = sanitize(error), suppressed, "{event}");
     }
+}
 
-    async fn fetch_json<T: DeserializeOwned>(
-        &self,
-        url: &Uri,
-        access_token: Option<&SecretKey>,
-    ) -> io::Result<T> {
-        let document = fetch(url, access_token, &self.tls).await?;
-        serde_json::from_slice(&document).map_err(io::Error::other)
+async fn discover_or_log(url: Uri, tls: ClientConfig) -> Option<ProviderMetadata> {
+    let result = discover(&url, &tls).await;
+    if let Err(error) = &result {
+        let error = sanitize(&error.to_string());
+        tracing::warn!(provider = %url, error, "failed to fetch OIDC signing keys");
     }
+    result.ok()
+}
+
+/// Fetches the discovery document and the signing keys.
+async fn discover(url: &Uri, tls: &ClientConfig) -> io::Result<ProviderMetadata> {
+    let discovery: DiscoveryDocument = fetch_json(url, None, tls).await?;
+    let parse_url = |text: &str| parse_endpoint(url, text);
+    let set: KeySet = fetch_json(&parse_url(&discovery.jwks_uri)?, None, tls).await?;
+    let userinfo = discovery.userinfo_endpoint.as_deref().map(parse_url);
+    Ok(ProviderMetadata {
+        issuer: discovery.issuer,
+        keys: set.keys,
+        userinfo: userinfo.transpose()?,
+        code_flow: discovery.code_flow,
+    })
+}
+
+/// Parses a URL of the discovery document, which must not downgrade from HTTPS.
+fn parse_endpoint(discovery_url: &Uri, text: &str) -> io::Result<Uri> {
+    let url: Uri = text.parse().map_err(io::Error::other)?;
+    let is_https = |url: &Uri| url.scheme() == Some(&Scheme::HTTPS);
+    if is_https(discovery_url) && !is_https(&url) {
+        return Err(io::Error::other(
+            "the discovery document refers to a URL without HTTPS",
+        ));
+    }
+    Ok(url)
+}
+
+async fn fetch_json<T: DeserializeOwned>(
+    url: &Uri,
+    access_token: Option<&SecretKey>,
+    tls: &ClientConfig,
+) -> io::Result<T> {
+    let response = fetch(url, access_token, tls).await?;
+    if response.status() != StatusCode::OK {
+        let secret = access_token.map(SecretKey::reveal);
+        return Err(io::Error::other(describe_response(
+            &response,
+            secret.as_slice(),
+        )));
+    }
+    serde_json::from_slice(response.body()).map_err(io::Error::other)
 }

@@ -10,8 +10,9 @@ use http::Uri;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::errors::describe_response;
 use super::token::Token;
-use super::{JWKS_TTL, OidcConfig, OidcProvider};
+use super::{OidcConfig, OidcProvider, parse_endpoint};
 use crate::outbound::post_form;
 use crate::providers::ROLE_ARN_PREFIX;
 
@@ -34,7 +35,7 @@ pub struct CodeFlowConfig {
 }
 
 /// The part of a discovery document that describes the code flow.
-#[derive(Clone, Default, Deserialize)]
+#[derive(Clone, Deserialize)]
 pub(super) struct CodeFlowMetadata {
     authorization_endpoint: Option<String>,
     token_endpoint: Option<String>,
@@ -140,22 +141,24 @@ impl OidcProvider {
             }
             None => form.push(("client_id", client_id)),
         }
-        let (status, body) =
-            post_form(&endpoint, authorization, encode_form(&form), &self.tls).await?;
+        let response = post_form(&endpoint, authorization, encode_form(&form), &self.tls).await?;
+        let status = response.status();
         if !status.is_success() {
             let kind = match status.is_client_error() {
                 true => io::ErrorKind::PermissionDenied,
                 false => io::ErrorKind::Other,
             };
-            let document: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
-            let reason = format!(
-                "the token endpoint returned {status}: {}",
-                document["error"]
-            );
+            let secret = self.config.code_flow.client_secret.as_ref();
+            let secrets = [
+                code,
+                &request.verifier,
+                secret.map_or("", SecretKey::reveal),
+            ];
+            let reason = describe_response(&response, &secrets);
             return Err(io::Error::new(kind, reason));
         }
         let invalid = |reason| io::Error::new(io::ErrorKind::InvalidData, reason);
-        let tokens: OidcTokens = serde_json::from_slice(&body)
+        let tokens: OidcTokens = serde_json::from_slice(response.body())
             .map_err(|_| invalid("the token endpoint returned no ID token"))?;
         let token = Token::parse(&tokens.id_token);
         match token.is_some_and(|token| token.nonce() == Some(&request.nonce)) {
@@ -165,21 +168,19 @@ impl OidcProvider {
     }
 
     async fn code_flow_metadata(&self) -> io::Result<CodeFlowMetadata> {
-        let mut cache = self.cache.lock().await;
-        if cache.fetched_at.is_none_or(|at| at.elapsed() >= JWKS_TTL) {
-            self.refresh(&mut cache).await;
-        }
-        match cache.fetched_at {
-            Some(_) => Ok(cache.code_flow.clone()),
-            None => Err(io::Error::other("the discovery document is unavailable")),
-        }
+        let metadata = match self.cache().get() {
+            None => self.cache().refresh().await,
+            cached => cached,
+        };
+        let unavailable = || io::Error::other("the discovery document is unavailable");
+        Ok(metadata.ok_or_else(unavailable)?.code_flow.clone())
     }
 
     fn required_endpoint(&self, url: Option<&str>) -> io::Result<Uri> {
         let missing =
             || io::Error::other("the provider does not offer the authorization code flow");
         let url = url.filter(|url| url.starts_with("https://") || url.starts_with("http://"));
-        self.parse_endpoint(url.ok_or_else(missing)?)
+        parse_endpoint(&self.config.discovery_url, url.ok_or_else(missing)?)
     }
 }
 

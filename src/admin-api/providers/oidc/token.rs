@@ -21,6 +21,7 @@ const CLOCK_SKEW_SECS: f64 = 60.0;
 const KEYCLOAK_AUDIENCE: &str = "account";
 /// Maximum length of the `sub` claim, in bytes.
 const SUBJECT_MAX: usize = 255;
+const GROUPS_KEY: &str = "jwt:groups";
 
 /// A parsed but unverified JWT.
 pub(super) struct Token<'a> {
@@ -46,6 +47,9 @@ pub(super) struct Claims {
     azp: Option<String>,
     exp: f64,
     nbf: Option<f64>,
+    /// The token's own groups, after a userinfo response has replaced them.
+    #[serde(skip)]
+    token_groups: Vec<String>,
     #[serde(flatten)]
     others: Map<String, Value>,
 }
@@ -201,13 +205,37 @@ impl Claims {
         let all = JWT_CLAIMS
             .iter()
             .map(|name| (format!("jwt:{name}"), values(name)));
-        all.filter(|(_, values)| !values.is_empty()).collect()
+        let mut all: BTreeMap<String, Vec<String>> = all.collect();
+        // The caller chooses the access token, and must not shed a group by that choice.
+        let groups = all.entry(GROUPS_KEY.to_owned()).or_default();
+        groups.extend_from_slice(&self.token_groups);
+        groups.sort_unstable();
+        groups.dedup();
+        all.retain(|_, values| !values.is_empty());
+        all
+    }
+
+    /// Returns a claim that policies can use, but that the provider replaced with a reference
+    /// (OpenID Connect Core 1.0, section 5.6.2). Microsoft Entra ID does so above 200 groups, or
+    /// sends `hasgroups`.
+    pub(super) fn find_omitted(&self) -> Option<&'static str> {
+        let references = self.others.get("_claim_names");
+        let has_groups = self.others.get("hasgroups");
+        let has_groups = has_groups.is_some_and(|value| value == true || value == "true");
+        JWT_CLAIMS.into_iter().find(|&name| {
+            let is_referenced = references.is_some_and(|names| names.get(name).is_some());
+            (is_referenced || (name == "groups" && has_groups)) && !self.others.contains_key(name)
+        })
     }
 
     /// Merges a userinfo response. Returns `None` if its subject differs, in which case the claims
     /// must be discarded (OpenID Connect Core 1.0, section 5.3.2).
     pub(super) fn merge_userinfo(&mut self, userinfo: Map<String, Value>) -> Option<()> {
         let is_same = userinfo.get("sub").and_then(Value::as_str) == Some(&self.sub);
+        self.token_groups = self
+            .condition_values()
+            .remove(GROUPS_KEY)
+            .unwrap_or_default();
         self.others.extend(userinfo);
         is_same.then_some(())
     }
@@ -261,6 +289,35 @@ mod tests {
         }
         let claims = token.validate_claims("https://idp", "sarsen", Timestamp::from_millis(NOW))?;
         Ok(claims.sub)
+    }
+
+    fn claims_with(name: &str, value: Value) -> Claims {
+        let claims = json!({"iss": "i", "sub": "ann", "aud": "a", "exp": 1, name: value});
+        serde_json::from_value(claims).unwrap()
+    }
+
+    fn merge_groups(claims: &mut Claims, groups: &[&str]) {
+        let userinfo = serde_json::from_value(json!({"sub": "ann", "groups": groups}));
+        claims.merge_userinfo(userinfo.unwrap()).unwrap();
+    }
+
+    #[test]
+    fn userinfo_does_not_hide_groups_of_the_token() {
+        let mut claims = claims_with("groups", json!(["a", "b"]));
+        merge_groups(&mut claims, &["b", "c"]);
+        assert_eq!(claims.condition_values()[GROUPS_KEY], ["a", "b", "c"]);
+    }
+
+    #[test]
+    fn referenced_groups_count_as_omitted_unless_userinfo_has_them() {
+        for mut claims in [
+            claims_with("_claim_names", json!({"groups": "src1"})),
+            claims_with("hasgroups", json!(true)),
+        ] {
+            assert_eq!(claims.find_omitted(), Some("groups"));
+            merge_groups(&mut claims, &["a"]);
+            assert_eq!(claims.find_omitted(), None);
+        }
     }
 
     #[test]
