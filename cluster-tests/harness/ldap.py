@@ -12,6 +12,7 @@ BASE = "dc=example,dc=org"
 READER, ADMIN, PASSWORD = f"cn=reader,{BASE}", f"cn=admin,{BASE}", "a-secret-of-a-directory"
 SCHEMAS = "/etc/ldap/schema"
 # Users can only bind. The lookup account can read everything except passwords.
+# A search returns at most 500 entries, or 550 if it is paged.
 SLAPD_CONFIG = """include {schemas}/core.schema
 include {schemas}/cosine.schema
 include {schemas}/inetorgperson.schema
@@ -21,7 +22,9 @@ pidfile {home}/pid
 TLSCACertificateFile {home}/tls/ca.crt
 TLSCertificateFile {home}/tls/own.crt
 TLSCertificateKeyFile {home}/tls/own.key
+sizelimit size.soft=500 size.hard=500 size.prtotal=550
 database mdb
+dbnosync
 suffix "{base}"
 rootdn "{admin}"
 rootpw {password}
@@ -80,6 +83,9 @@ class LdapServer:
         assert_equal(result.returncode, 0, f"{program}: {result.stdout[-1000:]}")
 
     def __enter__(self):
+        return self.start()
+
+    def start(self):
         slapd = shutil.which("slapd") or "/usr/sbin/slapd"
         urls = f"ldap://127.0.0.1:{self.port} ldaps://127.0.0.1:{self.tls_port}"
         self.process = subprocess.Popen([slapd, "-d", "0", "-f", self.config, "-h", urls])

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use auth::{
     AccessKey, Action, ConditionValues, Identity, Permit, Resource, Salt, SecretKey,
-    decrypt_payload, encrypt_payload,
+    decrypt_payload, encrypt_payload, normalize_name,
 };
 use bytes::Bytes;
 use cluster_state::{ClusterState, Command, IdentityChange, IndexKey, ServiceAccount, State};
@@ -22,7 +22,7 @@ use types::Timestamp;
 use zeroize::Zeroizing;
 
 use crate::deployment::Deployment;
-use crate::providers::ldap::{LdapProvider, normalize_name};
+use crate::providers::ldap::LdapProvider;
 use crate::request::from_json;
 use crate::response::streaming::StreamLimiter;
 use crate::response::{AdminResponse, map_propose_error, raw_json_response, to_json};
@@ -100,7 +100,7 @@ impl AdminContext {
             return Ok(None);
         };
         let name = ldap_user.dn.clone();
-        if let Some(change) = ldap_user.into_change(&self.state.identities) {
+        if let Some(change) = ldap_user.into_change(&self.state) {
             self.change_iam(change).await?;
         }
         Ok(Some(name))

@@ -15,10 +15,9 @@ pub(crate) mod users;
 
 use std::collections::BTreeSet;
 
+use auth::normalize_name;
 use cluster_state::is_distinguished_name;
 use s3_types::{ErrorCode, Query, S3Error};
-
-use crate::providers::ldap::normalize_name;
 
 /// The identity provider that manages a user or group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,6 +66,15 @@ impl UserFilter {
             Some("true") => Self::All,
             _ => Self::Only(name_params(query, param)),
         }
+    }
+
+    /// Parses a filter of OIDC subjects, which are case-sensitive even if they look like DNs.
+    pub(crate) fn parse_subjects(query: &Query) -> Self {
+        if query.value("all") == Some("true") {
+            return Self::All;
+        }
+        let pairs = query.pairs().filter(|(name, _)| *name == "users");
+        Self::Only(pairs.map(|(_, subject)| subject.to_owned()).collect())
     }
 }
 

@@ -60,7 +60,7 @@ pub use deployment::{
 pub use kms::batch::notify_finished_jobs;
 pub use providers::IdentityProviders;
 pub use providers::certificate::ClientCertificate;
-pub use providers::ldap::{DistinguishedName, LdapConfig, LdapProvider, LdapSearch, LdapTransport};
+pub use providers::ldap::{LdapConfig, LdapProvider, LdapSearch, LdapTransport};
 pub use providers::oidc::code_flow::{
     AuthorizationRequest, CodeFlowConfig, OidcTokens, encode_form,
 };

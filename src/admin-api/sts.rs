@@ -289,7 +289,7 @@ impl StsHandler {
         }
         let owner = Owner::User(ldap_user.dn.clone());
         let principal = Principal::Tenant(ldap_user.dn.clone());
-        if let Some(change) = ldap_user.into_change(&state.identities) {
+        if let Some(change) = ldap_user.into_change(&state) {
             let now_ms = now.as_millis();
             let proposed = self
                 .cluster_state

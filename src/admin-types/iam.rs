@@ -35,6 +35,9 @@ pub struct UserInfo {
     pub policy_name: String,
     /// `enabled` or `disabled`.
     pub status: String,
+    /// Why an LDAP user is suspended. The status is then `disabled`. A Sarsen extension.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suspension: Option<String>,
     /// The user's groups.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub member_of: Vec<String>,

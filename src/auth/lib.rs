@@ -29,6 +29,7 @@
 //! ```
 
 mod action;
+mod dn;
 mod encrypted_payload;
 mod error;
 mod key;
@@ -40,6 +41,7 @@ mod sigv2;
 mod sigv4;
 
 pub use action::Action;
+pub use dn::{DistinguishedName, normalize_name};
 pub use encrypted_payload::{
     Salt, decrypt_payload, decrypt_with_one_time_key, encrypt_payload, encrypt_with_one_time_key,
 };

@@ -349,6 +349,7 @@ impl Command {
                     | IdentityChange::RevokeSessions { .. }
                     | IdentityChange::RevokeFederatedSessions { .. }
                     | IdentityChange::RevokeSessionsOfKind { .. }
+                    | IdentityChange::RecordLdapLookups { .. }
                     | IdentityChange::EnableUser { enabled: false, .. }
                     | IdentityChange::EnableGroup { enabled: false, .. }
                     | IdentityChange::AssignPolicies {

@@ -145,6 +145,7 @@ impl IdentityChange {
     fn required_level(&self) -> FormatLevel {
         match self {
             Self::SetServiceAccount { key, .. } if key.federated.is_some() => FormatLevel(2),
+            Self::SetLdapUser { .. } | Self::RecordLdapLookups { .. } => FormatLevel::TENANTS,
             Self::SetUser { .. }
             | Self::SetSecret { .. }
             | Self::SyncLdapUser { .. }

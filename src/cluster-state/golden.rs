@@ -182,6 +182,23 @@ fn commands_of_level_6_apply_without_losing_a_field() {
 }
 
 #[test]
+fn object_quota_applies_and_outlasts_a_change_of_the_size_limit() {
+    let state = apply_commands(6000, include_str!("golden/format-8/quota.jsonl"));
+    assert_preserves(&state.buckets["limited"], r#"{"quota":7,"object_quota":6}"#);
+}
+
+#[test]
+fn ldap_commands_of_level_7_apply_without_losing_a_field() {
+    let state = apply_commands(6000, include_str!("golden/format-8/ldap.jsonl"));
+    let users = &state.identities.users;
+    let first = r#"{"groups":["cn=y,o=z"],"ldap_groups":["cn=x,o=z","cn=y,o=z"],
+        "lookup_failure":{"since_ms":3,"count":1,"suspension":"LookupFailed"}}"#;
+    assert_preserves(&users["uid=a,o=z"], first);
+    let second = r#"{"lookup_failure":{"since_ms":5,"count":0,"suspension":"Outage"}}"#;
+    assert_preserves(&users["uid=b,o=z"], second);
+}
+
+#[test]
 fn commands_of_level_5_apply_without_losing_a_field() {
     let state = apply_commands(4000, include_str!("golden/format-6/commands.jsonl"));
     let bucket = &state.buckets["random"];

@@ -12,8 +12,9 @@ use crate::credential::Credential;
 use crate::indexed_map::{IndexKey, IndexedMap, IndexedRecord, RecordGuard};
 use crate::limits::ROOT_PRINCIPAL;
 use crate::policy_text::PolicyText;
+use crate::shared::Shared;
 pub use federated::{FederatedGrant, FederatedRevocations};
-pub use ldap::is_distinguished_name;
+pub use ldap::{LookupFailure, LookupOutcome, Suspension, is_distinguished_name};
 use sessions::KindRevocations;
 pub use sessions::RevocationTarget;
 
@@ -58,7 +59,7 @@ pub struct User {
     pub enabled: bool,
     /// The directly attached policies.
     pub policies: BTreeSet<String>,
-    /// The groups that the user belongs to.
+    /// The groups that the user belongs to; of LDAP groups, only those that have policies.
     pub groups: BTreeSet<String>,
     /// The modification time in Unix milliseconds. Informational only.
     pub changed_ms: u64,
@@ -68,6 +69,12 @@ pub struct User {
     /// The login name of an LDAP user, who has no secret key. `None` for a local user.
     #[serde(default)]
     pub login: Option<String>,
+    /// All groups of an LDAP user, for policy conditions. Requires format level 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ldap_groups: Option<Shared<BTreeSet<String>>>,
+    /// Set while the lookups of an LDAP user fail. Requires format level 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lookup_failure: Option<LookupFailure>,
 }
 
 /// A group.
@@ -155,7 +162,7 @@ pub enum IdentityChange {
         /// The user's access key and new secret key.
         credential: Credential,
     },
-    /// Creates or updates an LDAP user from the LDAP server's data.
+    /// Creates or updates an LDAP user below format level 7.
     #[serde(rename = "KnowUser")]
     SyncLdapUser {
         /// Their distinguished name.
@@ -164,6 +171,22 @@ pub enum IdentityChange {
         login: String,
         /// The distinguished names of their groups. Those without policies are not kept.
         groups: BTreeSet<String>,
+    },
+    /// Creates or updates an LDAP user from the LDAP server's data, and ends any suspension.
+    SetLdapUser {
+        /// Their distinguished name.
+        name: String,
+        /// Their login name.
+        login: String,
+        /// The distinguished names of all their groups.
+        groups: BTreeSet<String>,
+    },
+    /// Records the outcome of looking up LDAP users, which may start or end their suspension.
+    RecordLdapLookups {
+        /// Their distinguished names. Unknown ones are ignored.
+        users: Vec<String>,
+        /// The outcome for each of them.
+        outcome: LookupOutcome,
     },
     /// Enables or disables a user.
     EnableUser {
@@ -313,11 +336,17 @@ impl Identities {
                 login,
                 groups,
             } => self.sync_ldap_user(name, login, groups, epoch, now_ms),
-            IdentityChange::EnableUser { name, enabled } => {
-                let mut user = self.user_mut(name)?;
-                user.enabled = *enabled;
-                user.changed_ms = now_ms;
+            IdentityChange::SetLdapUser {
+                name,
+                login,
+                groups,
+            } => self.set_ldap_user(name, login, groups, epoch, now_ms),
+            IdentityChange::RecordLdapLookups { users, outcome } => {
+                self.record_ldap_lookups(users, *outcome, now_ms);
                 Ok(())
+            }
+            IdentityChange::EnableUser { name, enabled } => {
+                self.enable_user(name, *enabled, now_ms)
             }
             IdentityChange::RemoveUser { name } => self.remove_user(name),
             IdentityChange::RevokeSessions { owner } => {
@@ -327,10 +356,9 @@ impl Identities {
                 self.revoke_federated_sessions(name.as_deref(), epoch);
                 Ok(())
             }
-            IdentityChange::RevokeSessionsOfKind {
-                owner: session_owner,
-                kind,
-            } => self.revoke_kind(session_owner, kind, epoch),
+            IdentityChange::RevokeSessionsOfKind { owner, kind } => {
+                self.revoke_kind(owner, kind, epoch)
+            }
             IdentityChange::SetServiceAccount { key, replaces } => {
                 self.set_service_account(key, *replaces, epoch)
             }
@@ -358,13 +386,24 @@ impl Identities {
                 self.remove_group_members(group, users, now_ms)
             }
             IdentityChange::EnableGroup { name, enabled } => {
-                let mut group = self.group_mut(name)?;
-                group.enabled = *enabled;
-                group.changed_ms = now_ms;
-                Ok(())
+                self.enable_group(name, *enabled, now_ms)
             }
             IdentityChange::RemoveGroup { name } => self.remove_group(name),
         }
+    }
+
+    fn enable_user(&mut self, name: &str, enabled: bool, now_ms: u64) -> Result<(), CommandError> {
+        let mut user = self.user_mut(name)?;
+        user.enabled = enabled;
+        user.changed_ms = now_ms;
+        Ok(())
+    }
+
+    fn enable_group(&mut self, name: &str, enabled: bool, now_ms: u64) -> Result<(), CommandError> {
+        let mut group = self.group_mut(name)?;
+        group.enabled = enabled;
+        group.changed_ms = now_ms;
+        Ok(())
     }
 
     fn remove_user(&mut self, name: &str) -> Result<(), CommandError> {
@@ -434,6 +473,8 @@ impl Identities {
             changed_ms: now_ms,
             sessions_since: epoch,
             login: None,
+            ldap_groups: None,
+            lookup_failure: None,
         };
         self.users.insert(name.clone(), user.into());
         Ok(())
@@ -511,7 +552,7 @@ impl Identities {
         {
             match target {
                 PolicyTarget::User(name) => self.ensure_ldap_user(name, epoch, now_ms),
-                PolicyTarget::Group(name) => self.ensure_group(name, now_ms),
+                PolicyTarget::Group(name) => self.ensure_ldap_group(name, now_ms),
             }
         }
         let assigned = |attached: &BTreeSet<String>| {
@@ -575,7 +616,8 @@ impl IndexedRecord for User {
         let policies = self.policies.iter().cloned().map(IndexKey::Policy);
         let groups = self.groups.iter().cloned().map(IndexKey::Group);
         let login = self.login.clone().map(IndexKey::Login);
-        policies.chain(groups).chain(login).collect()
+        let failure = self.lookup_failure.map(|_| IndexKey::LookupFailing);
+        policies.chain(groups).chain(login).chain(failure).collect()
     }
 }
 

@@ -40,6 +40,8 @@ pub enum IndexKey {
     Policy(String),
     /// An LDAP user's login name.
     Login(String),
+    /// An LDAP user whose last lookup failed.
+    LookupFailing,
 }
 
 /// A value of a [`IndexedMap`].

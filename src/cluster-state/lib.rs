@@ -97,7 +97,8 @@ pub use format_level::{LeveledCommand, RaiseLevelError};
 pub use handle::{ClusterState, ClusterStateConfig, NodeConfig, SNAPSHOT_INTERVAL_ENTRIES};
 pub use identities::{
     AssignMode, FederatedGrant, FederatedRevocations, Group, Identities, IdentityChange,
-    NamedPolicy, PolicyTarget, RevocationTarget, ServiceAccount, User, is_distinguished_name,
+    LookupFailure, LookupOutcome, NamedPolicy, PolicyTarget, RevocationTarget, ServiceAccount,
+    Suspension, User, is_distinguished_name,
 };
 pub use indexed_map::{IndexKey, IndexedMap, IndexedRecord, Usage};
 pub use keys::{

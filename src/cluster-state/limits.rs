@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::buckets::BucketSetting;
 use crate::command::Command;
 use crate::command_error::CommandError;
 use crate::identities::{Identities, IdentityChange};
@@ -225,8 +226,16 @@ impl State {
         self.apply(index, command)?;
         let command = command.innermost();
         // The versioning states differ in length by a few bytes, and `null` can count for more than
-        // the value that it replaces.
-        let is_exempt = command.is_removal() || matches!(command, Command::SetVersioning { .. });
+        // the value that it replaces. A quota adds at most one number to a bucket.
+        let is_exempt = command.is_removal()
+            || matches!(
+                command,
+                Command::SetVersioning { .. }
+                    | Command::SetBucketSetting {
+                        setting: BucketSetting::Quota { .. },
+                        ..
+                    }
+            );
         if is_exempt || self.size() <= size_before {
             return Ok(());
         }
@@ -298,6 +307,7 @@ pub(crate) fn may_restrict_access(command: &Command, before: &Identities) -> boo
         IdentityChange::SetServiceAccount { replaces, .. } => replaces.is_some(),
         // A first LDAP login restricts nothing, but other tenants must not be able to block it.
         IdentityChange::SyncLdapUser { .. }
+        | IdentityChange::SetLdapUser { .. }
         | IdentityChange::SetSecret { .. }
         | IdentityChange::AssignPolicies { .. }
         | IdentityChange::AddGroupMembers { .. } => true,

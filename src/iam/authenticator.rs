@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use types::Timestamp;
 
 use crate::error::map_auth_error;
+use crate::guardrails::Guardrails;
 use crate::key_owner::{AccessKeyOwner, KeyOwnerCache};
 use crate::pause::{PAUSE_THRESHOLD, PauseDetector};
 use crate::policy_cache::PolicyCache;
@@ -133,6 +134,16 @@ impl Iam {
         self.root_disabled.store(root_disabled, Ordering::Relaxed);
     }
 
+    /// Returns the deployment's guardrails.
+    pub fn guardrails(&self) -> Guardrails {
+        *self.policies.guardrails.read()
+    }
+
+    /// Sets the deployment's guardrails.
+    pub fn set_guardrails(&self, guardrails: Guardrails) {
+        *self.policies.guardrails.write() = guardrails;
+    }
+
     /// Sets the identity providers whose users are accepted.
     ///
     /// A provider is named by the prefix of its users' names, or by
@@ -149,9 +160,10 @@ impl Iam {
             {
                 "Root access is disabled by API_ROOT_ACCESS=off or `api root_access=off`; use another administrator."
             }
-            _ if !key_owner.is_enabled(now) => {
-                "Your account is disabled; please contact your administrator."
-            }
+            _ if !key_owner.is_enabled(now) => match key_owner.suspension {
+                Some(suspension) => suspension.message(),
+                None => "Your account is disabled; please contact your administrator.",
+            },
             Some(provider) if !self.providers.read().contains(provider) => {
                 "Your identity provider is disabled or not configured on this node."
             }

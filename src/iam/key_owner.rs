@@ -3,11 +3,13 @@
 //! In the cluster state this information is spread over many allocations, and with many users most
 //! accesses miss the CPU cache. It is therefore collected once per key and cached.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
 
 use auth::{AccessKey, Owner, Policy, Scope, SecretKey, Session, SigningKey};
-use cluster_state::{ChangeToken, Credential, FederatedGrant, Identities, State};
+use cluster_state::{
+    ChangeToken, Credential, FederatedGrant, Identities, Shared, State, Suspension, User,
+};
 use parking_lot::Mutex;
 use types::Timestamp;
 
@@ -27,7 +29,8 @@ pub(crate) struct AccessKeyOwner {
     pub(crate) token_key_id: u64,
     /// The owner's login name, for an LDAP user.
     pub(crate) login: Option<String>,
-    pub(crate) groups: Vec<String>,
+    pub(crate) groups: Shared<BTreeSet<String>>,
+    pub(crate) suspension: Option<Suspension>,
     enabled: bool,
     expires_ms: Option<u64>,
     /// The most recently used signing key, so that it is derived once per day and region. Sessions
@@ -46,13 +49,14 @@ impl AccessKeyOwner {
         let (user, enabled) = match &owner {
             Owner::User(name) => {
                 let user = state.identities.users.get(name);
-                (user, user.is_some_and(|user| user.enabled))
+                (user, user.is_some_and(User::is_active))
             }
             Owner::Root | Owner::Federated(..) => (None, true),
         };
         Self {
             login: user.and_then(|user| user.login.clone()),
-            groups: user.iter().flat_map(|user| &user.groups).cloned().collect(),
+            groups: user.map(User::all_groups).unwrap_or_default(),
+            suspension: user.and_then(User::suspension),
             owner,
             secret,
             session: None,

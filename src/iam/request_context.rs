@@ -17,6 +17,7 @@ use s3_types::{ErrorCode, S3Error};
 use types::{BucketName, Timestamp};
 
 use crate::authenticator::AuthenticatedRequest;
+use crate::guardrails::Guardrails;
 use crate::key_owner::AccessKeyOwner;
 use crate::policy_cache::PolicyCache;
 use crate::simulator::AccessSimulator;
@@ -103,6 +104,11 @@ impl RequestContext {
             Identity::Root(_) => ROOT_PRINCIPAL,
         };
         Principal::Tenant(name.to_owned())
+    }
+
+    /// Returns the deployment's guardrails.
+    pub fn guardrails(&self) -> Guardrails {
+        *self.policies.guardrails.read()
     }
 
     /// Returns a simulator for this caller. `context` holds the request's [`base_conditions`].
@@ -263,12 +269,16 @@ impl RequestContext {
         self.decide(|| authorize_self_service(&self.identity, action, &policy_set, &self.context))
     }
 
-    /// Runs a decision, and explains a denial that is due to the work budget.
+    /// Runs a decision, and explains a denial that is due to the work budget or a missing privilege.
     fn decide<T>(&self, decision: impl FnOnce() -> Result<T, Denied>) -> Result<T, S3Error> {
         let overruns = self.context.overruns();
-        decision().map_err(|Denied| match self.context.overruns() == overruns {
-            true => ErrorCode::AccessDenied.into(),
-            false => over_budget(),
+        decision().map_err(|denied| match denied {
+            _ if self.context.overruns() != overruns => over_budget(),
+            Denied::ByPolicy => ErrorCode::AccessDenied.into(),
+            Denied::Unprivileged(action) => {
+                let message = format!("Access Denied. {}", action.privilege_hint());
+                S3Error::new(ErrorCode::AccessDenied, message)
+            }
         })
     }
 
@@ -370,7 +380,7 @@ impl RequestContext {
             .chain(&policy_set.bucket);
         let denies = |policy: &Arc<auth::Policy>| policy.denies(user, action, resource, &context);
         self.decide(|| match policies.any(denies) {
-            true => Err(Denied),
+            true => Err(Denied::ByPolicy),
             false => Ok(()),
         })
     }
@@ -441,7 +451,7 @@ pub(crate) fn set_name(context: &mut ConditionValues, name: &str) {
 
 fn set_groups(context: &mut ConditionValues, key_owner: &AccessKeyOwner) {
     let [all_groups, ldap_groups] = GROUP_KEYS;
-    for group in &key_owner.groups {
+    for group in key_owner.groups.iter() {
         context.set(all_groups, group.as_str());
         if key_owner.login.is_some() {
             context.set(ldap_groups, group.as_str());

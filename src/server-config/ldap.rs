@@ -1,5 +1,6 @@
 //! Configuration of the LDAP identity provider.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use admin_api::{LdapConfig, LdapSearch, LdapTransport};
@@ -9,6 +10,10 @@ use types::parse_duration;
 use crate::error::Error;
 use crate::settings::Setting;
 use crate::values::{Address, is_host, parse_bool};
+
+const OUTAGE_GRACE_DEFAULT: Duration = Duration::from_secs(24 * 3600);
+const OUTAGE_GRACE_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(720 * 3600);
 
 /// Reads the LDAP configuration, or `None` if it is unset or disabled. `value` takes names without
 /// `IDENTITY_LDAP_`.
@@ -79,7 +84,16 @@ pub(crate) fn read(
         sync_interval: sync_interval
             .transpose()?
             .unwrap_or(Duration::from_secs(600)),
+        outage_grace: parse_outage_grace(value("OUTAGE_GRACE"))?,
     }))
+}
+
+fn parse_outage_grace(setting: Option<Setting>) -> Result<Duration, Error> {
+    let parse = |text: &str| parse_duration(text).filter(|time| OUTAGE_GRACE_RANGE.contains(time));
+    match setting {
+        Some(setting) => setting.parse_with(parse, "a duration from 1s to 720h"),
+        None => Ok(OUTAGE_GRACE_DEFAULT),
+    }
 }
 
 /// Parses the server address. The default port depends on `transport`.
@@ -152,6 +166,8 @@ mod tests {
             ("GROUP_SEARCH_FILTER", "(member=%d)"),
             ("TLS_SKIP_VERIFY", "on"),
             ("CHECK_INTERVAL", "0"),
+            ("OUTAGE_GRACE", "0"),
+            ("OUTAGE_GRACE", "721h"),
             ("ENABLE", "perhaps"),
         ] {
             assert!(with(&[(name, value)]).is_err(), "{name}={value}");

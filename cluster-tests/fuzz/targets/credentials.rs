@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use admin_api::DistinguishedName;
 use auth::{
-    AccessKey, Action, ConditionValues, Endpoint, Error, Identity, Owner, PayloadHash, Policy,
-    PolicySet, Resource, SecretKey, SessionKey, SignatureClaim, Signer, SigningKey,
-    VerifiedSignature,
+    AccessKey, Action, ConditionValues, DistinguishedName, Endpoint, Error, Identity, Owner,
+    PayloadHash, Policy, PolicySet, Resource, SecretKey, SessionKey, SignatureClaim, Signer,
+    SigningKey, VerifiedSignature,
 };
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

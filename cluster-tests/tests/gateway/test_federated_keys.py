@@ -11,7 +11,7 @@ from harness.admin_api import admin_request
 from harness.cli import client
 from harness.gateway import Gateway, failure, succeed, with_console
 from harness.iam import admin, new_policy, statement
-from harness.identity_providers import CLIENT_SECRET, Provider, trust_ca
+from harness.identity_providers import CLIENT_SECRET, Provider, assume, trust_ca
 from harness.ldap import LdapServer
 
 WEEK = datetime.timedelta(days=7)
@@ -97,6 +97,25 @@ def test_oidc_key_cannot_keep_old_permissions_beyond_a_week(server):
     assert (
         admin_request(server, "GET", "whoami", user=key["accessKey"], secret=key["secretKey"])["expiration"] < too_late
     )
+
+
+@pytest.mark.parametrize("prefix", ["", "openid="])
+def test_oidc_subject_that_looks_like_a_dn_is_listed_and_revoked(server, prefix):
+    subject = "CN=Ann,OU=People"
+    session = assume(server, server.provider.token(sub=subject))
+    assert session["user"] in client(server)("idp", "openid", "accesskey", "list", "mycluster1", prefix + subject)
+    client(server)("idp", "openid", "accesskey", "sts-revoke", "mycluster1", prefix + subject)
+    assert_error("InvalidTokenId", server.client(**session).list_buckets)
+
+
+def test_oidc_groups_are_never_dropped(server):
+    bucket, groups = server.bucket(), [f"Team {number}" for number in range(200)]
+    condition = {"ForAnyValue:StringEquals": {"jwt:groups": groups[-1]}}
+    deny = new_policy(server, statement("Deny", "s3:PutObject", f"{bucket}/*", Condition=condition))
+    _, s3 = create_key(server, sign_in(server, sub="id-4", policy=["readwrite", deny], groups=groups))
+    s3.list_objects_v2(Bucket=bucket)
+    assert_error("AccessDenied", s3.put_object, Bucket=bucket, Key="k")
+    assert_error("AccessDenied", assume, server, server.provider.token(_claim_names={"groups": "src1"}))
 
 
 def test_ldap_user_shares_for_a_year_and_is_explained_by_login_name(server):

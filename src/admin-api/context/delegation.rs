@@ -116,6 +116,8 @@ pub(crate) fn check_change(change: &IdentityChange, ctx: &AdminContext) -> Resul
         | IdentityChange::EnableGroup { enabled: false, .. }
         | IdentityChange::RemoveUser { .. }
         | IdentityChange::SyncLdapUser { .. }
+        | IdentityChange::SetLdapUser { .. }
+        | IdentityChange::RecordLdapLookups { .. }
         | IdentityChange::RevokeSessions { .. }
         | IdentityChange::RevokeFederatedSessions { .. }
         | IdentityChange::RevokeSessionsOfKind { .. }

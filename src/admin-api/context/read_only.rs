@@ -12,6 +12,7 @@ pub(crate) fn check_writable(command: &Command, ctx: &AdminContext) -> Result<()
         Command::Identity { change, .. } => !matches!(
             change,
             IdentityChange::SyncLdapUser { .. }
+                | IdentityChange::SetLdapUser { .. }
                 | IdentityChange::RevokeSessions { .. }
                 | IdentityChange::RevokeFederatedSessions { .. }
                 | IdentityChange::RevokeSessionsOfKind { .. }

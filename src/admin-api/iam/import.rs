@@ -10,7 +10,7 @@ use admin_types::iam::AddUserRequest;
 use admin_types::iam_archive::{
     GroupEntry, IamImportReport, ImportFailure, ImportItem, ImportedServiceAccount, MappingEntry,
 };
-use auth::Action;
+use auth::{Action, normalize_name};
 use cluster_state::{AssignMode, Credential, IdentityChange, PolicyTarget};
 use s3_types::{ErrorCode, S3Error};
 use serde::de::DeserializeOwned;
@@ -23,7 +23,6 @@ use crate::iam::export::FOLDER;
 use crate::iam::policies::{self, check_name};
 use crate::iam::service_accounts;
 use crate::iam::users::{self, check_credential};
-use crate::providers::ldap::normalize_name;
 use crate::request::{from_json, split_names};
 use crate::response::{AdminResponse, empty_response, json_response};
 

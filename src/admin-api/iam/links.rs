@@ -6,7 +6,8 @@ use admin_types::access::AccessCheck;
 use admin_types::access_keys::ServiceAccountAttributes;
 use admin_types::iam::SERVICE_ACCOUNT_LIFETIME_MS;
 use admin_types::links::{
-    CreateLinkRequest, CreatedLink, LinkInfo, LinkKind, LinkList, LinkTarget, SharedResource,
+    CreateLinkRequest, CreatedLink, LINK_ACCOUNT_NAME, LinkInfo, LinkKind, LinkList, LinkTarget,
+    SharedResource,
 };
 use auth::Action;
 use cluster_state::{Credential, ServiceAccount};
@@ -20,8 +21,6 @@ use crate::iam::{UserFilter, access, federated_keys};
 use crate::request::invalid_argument;
 use crate::response::{AdminResponse, format_time, json_response};
 
-/// The display name of the service account of every link.
-const ACCOUNT_NAME: &str = "share-link";
 /// Maximum number of unexpired links of one user.
 const USER_LINKS_MAX: usize = 500;
 
@@ -94,7 +93,10 @@ pub(crate) fn signing_link(ctx: &AdminContext) -> Option<SharedResource> {
 }
 
 fn shared_resource(key: &ServiceAccount) -> Option<SharedResource> {
-    let text = key.policy.as_ref().filter(|_| key.name == ACCOUNT_NAME)?;
+    let text = key
+        .policy
+        .as_ref()
+        .filter(|_| key.name == LINK_ACCOUNT_NAME)?;
     Some(SharedResource {
         target: policy::parse(text)?,
         expiration: format_time(key.expires_ms?),
@@ -110,7 +112,7 @@ fn describe(key: &ServiceAccount, ctx: &AdminContext) -> Option<LinkInfo> {
     Some(LinkInfo {
         id: key.credential.access_key.clone(),
         owner: owner.to_owned(),
-        enabled: key.enabled && user.is_none_or(|user| user.enabled),
+        enabled: key.enabled && user.is_none_or(|user| user.is_active()),
         resource,
     })
 }
@@ -159,7 +161,7 @@ async fn create(ctx: &AdminContext) -> Result<CreatedLink, S3Error> {
     let mut key = service_accounts::new_account(credential, None);
     let attributes = ServiceAccountAttributes {
         policy: Some(policy::build(&request.target)),
-        name: Some(ACCOUNT_NAME.to_owned()),
+        name: Some(LINK_ACCOUNT_NAME.to_owned()),
         description: request.description,
         ..ServiceAccountAttributes::default()
     };

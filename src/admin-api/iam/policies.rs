@@ -7,7 +7,7 @@ use admin_types::iam::{
     GroupMapping, PolicyAttachmentRequest, PolicyAttachmentResponse, PolicyEntities, PolicyInfo,
     PolicyMapping, UserMapping,
 };
-use auth::{BUILT_IN, Policy, built_in};
+use auth::{BUILT_IN, DistinguishedName, Policy, built_in};
 use cluster_state::{
     AssignMode, Identities, IdentityChange, IndexKey, PolicyTarget, PolicyText, User,
 };
@@ -17,7 +17,6 @@ use types::BucketName;
 
 use crate::context::AdminContext;
 use crate::iam::{EntityFilter, PolicyDetail, Realm};
-use crate::providers::ldap::DistinguishedName;
 use crate::response::{
     AdminResponse, empty_response, format_time, json_response, raw_json_response,
 };
@@ -180,8 +179,8 @@ pub(super) async fn assign(
     policies: BTreeSet<String>,
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
-    // The members of an LDAP group are not tracked until it has policies, so they must be synced
-    // now.
+    // The LDAP group may be newer than the last sync. Below format level 7, its members are not
+    // tracked at all until it has policies.
     let is_new = matches!(&target, PolicyTarget::Group(name)
         if Realm::Ldap.contains(name) && !ctx.state.identities.groups.contains_key(name));
     ctx.change_iam(IdentityChange::AssignPolicies {

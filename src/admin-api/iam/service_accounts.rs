@@ -143,8 +143,11 @@ pub(crate) async fn create(
     let is_known = is_federated
         || owner == ctx.root_access_key()
         || ctx.state.identities.users.contains_key(&owner);
+    // An IAM import creates LDAP users without looking up their groups.
+    let stored = ctx.state.identities.users.get(&owner);
+    let lacks_groups = stored.is_some_and(|user| user.login.as_deref() == Some(""));
     let owner = match ctx.ldap {
-        Some(_) if !is_known => ctx.sync_ldap_user(&owner).await?,
+        Some(_) if !is_known || lacks_groups => ctx.sync_ldap_user(&owner).await?,
         _ => is_known.then_some(owner),
     };
     let owner = owner.ok_or(ErrorCode::XMinioAdminNoSuchUser)?;

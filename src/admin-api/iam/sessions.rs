@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use admin_types::access_keys::{AccessKeyInfo, OidcProviderKeys, OidcUserKeys, UserKeys};
-use auth::{Action, Owner, Session};
+use auth::{Action, Owner, Session, normalize_name};
 use cluster_state::{IdentityChange, RevocationTarget};
 use http::Method;
 use s3_types::{ErrorCode, Query, S3Error};
@@ -12,7 +12,6 @@ use crate::context::AdminContext;
 use crate::iam::account::merged_policy;
 use crate::iam::service_accounts::accounts_of_user;
 use crate::iam::{KeyTypes, Realm, UserFilter};
-use crate::providers::ldap::normalize_name;
 use crate::response::{AdminResponse, format_time, no_content_response};
 use crate::settings::DEFAULT_TARGET;
 
@@ -45,7 +44,7 @@ impl RevokeRequest {
         }
         let value = |name: &str| query.value(name).filter(|value| !value.is_empty());
         let (user, kind) = (
-            value("user").map(normalize_name),
+            value("user").map(str::to_owned),
             value("tokenRevokeType").map(str::to_owned),
         );
         let is_all = value("fullRevoke") == Some("true");
@@ -65,7 +64,7 @@ impl RevokeRequest {
                 ));
             }
             _ if realm == "openid" => Self::FederatedUser(user, kind),
-            _ => Self::User(user, kind),
+            _ => Self::User(user.as_deref().map(normalize_name), kind),
         }))
     }
 
@@ -143,7 +142,7 @@ fn describe(session: &Session, ctx: &AdminContext) -> AccessKeyInfo {
         .identities
         .users
         .get(owner)
-        .is_some_and(|user| !user.enabled);
+        .is_some_and(|user| !user.is_active());
     AccessKeyInfo {
         access_key: session.access_key.clone(),
         parent_user: owner.to_owned(),

@@ -21,7 +21,8 @@ fn user_info(user: &User) -> UserInfo {
     let policies = user.policies.iter().map(String::as_str);
     UserInfo {
         policy_name: policies.collect::<Vec<_>>().join(","),
-        status: status_label(user.enabled),
+        status: status_label(user.is_active()),
+        suspension: user.suspension().map(|cause| cause.message().to_owned()),
         member_of: user.groups.iter().cloned().collect(),
         updated_at: format_time(user.changed_ms),
     }

@@ -3,7 +3,6 @@
 //! The LDAP server authenticates users and supplies their groups. Policies are stored in the
 //! cluster state, under the distinguished names (DNs) of users and groups.
 
-mod dn;
 mod sync;
 
 use std::collections::BTreeSet;
@@ -13,8 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::providers::throttle::LoginThrottle;
-use auth::SecretKey;
-use cluster_state::{Identities, IdentityChange, is_distinguished_name};
+use auth::{DistinguishedName, SecretKey};
+use cluster_state::{FormatLevel, IdentityChange, State};
+use ldap3::controls::{Control, ControlType, PagedResults};
 use ldap3::{
     LdapConnAsync, LdapConnSettings, Scope, SearchEntry, SearchOptions, SearchResult, StdStream,
 };
@@ -22,8 +22,6 @@ use rustls::ClientConfig;
 use s3_types::{ErrorCode, S3Error};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
-
-pub use dn::DistinguishedName;
 
 /// Timeout of one login or lookup.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,9 +31,12 @@ const CONNECTIONS_MAX: usize = 16;
 const FAILED_LOGIN_DELAY: Duration = Duration::from_millis(250);
 /// A user in more groups is rejected, because an omitted group might have a Deny policy.
 const GROUPS_MAX: u16 = 1000;
-/// This and the next two are LDAP result codes (RFC 4511, section 4.1.9).
+/// The same for the total length of the groups' DNs, which the cluster state stores.
+const GROUP_BYTES_MAX: usize = 128 * 1024;
+/// Entries per page of a search. It is below the default limits of common servers.
+const PAGE_SIZE: u16 = 250;
+/// This and the next are LDAP result codes (RFC 4511, section 4.1.9).
 const SUCCESS: u32 = 0;
-const SIZE_LIMIT_EXCEEDED: u32 = 4;
 const NO_SUCH_OBJECT: u32 = 32;
 /// Requests no attributes, only the DN (RFC 4511, section 4.5.1.8).
 const NO_ATTRIBUTES: &str = "1.1";
@@ -59,6 +60,8 @@ pub struct LdapConfig {
     pub groups: Option<LdapSearch>,
     /// How often known users are checked against the server.
     pub sync_interval: Duration,
+    /// How long users keep their access while the server is unavailable.
+    pub outage_grace: Duration,
 }
 
 /// The transport security of an LDAP connection.
@@ -153,14 +156,38 @@ pub(crate) struct LdapUser {
 }
 
 impl LdapUser {
+    /// Returns whether the cluster state has this login name and these groups.
+    fn is_stored(&self, state: &State) -> bool {
+        let identities = &state.identities;
+        let stored = identities.users.get(&self.dn);
+        let stored_groups = stored.and_then(|user| user.ldap_groups.as_deref());
+        identities.is_ldap_user_current(&self.dn, &self.login, &self.groups)
+            && (state.format_level < FormatLevel::TENANTS || stored_groups == Some(&self.groups))
+    }
+
     /// Returns the change that records this user, or `None` if the cluster state is up to date.
-    pub(crate) fn into_change(self, identities: &Identities) -> Option<IdentityChange> {
-        let Self { dn, login, groups } = self;
-        let is_known = identities.is_ldap_user_current(&dn, &login, &groups);
-        (!is_known).then_some(IdentityChange::SyncLdapUser {
-            name: dn,
+    pub(crate) fn into_change(self, state: &State) -> Option<IdentityChange> {
+        let stored = state.identities.users.get(&self.dn);
+        if self.is_stored(state) && stored.is_some_and(|user| user.lookup_failure.is_none()) {
+            return None;
+        }
+        let Self {
+            dn: name,
             login,
             groups,
+        } = self;
+        Some(if state.format_level < FormatLevel::TENANTS {
+            IdentityChange::SyncLdapUser {
+                name,
+                login,
+                groups,
+            }
+        } else {
+            IdentityChange::SetLdapUser {
+                name,
+                login,
+                groups,
+            }
         })
     }
 }
@@ -395,11 +422,6 @@ impl LdapProvider {
         entered: &str,
     ) -> io::Result<LdapUser> {
         let login = self.config.users.canonical_login(entry, entered);
-        let normalize = |name: &str| {
-            let name = DistinguishedName::parse(name);
-            let invalid = || io::Error::other("the server returned an invalid DN");
-            name.map(|name| name.to_string()).ok_or_else(invalid)
-        };
         let groups = match &self.config.groups {
             Some(groups) => {
                 let filter = groups.filter_for(&login, &entry.dn);
@@ -407,14 +429,10 @@ impl LdapProvider {
             }
             None => Vec::new(),
         };
-        if groups.len() > usize::from(GROUPS_MAX) {
-            return Err(io::Error::other("the user is in too many groups"));
-        }
-        let groups = groups.iter().map(|group| normalize(&group.dn));
         Ok(LdapUser {
-            dn: normalize(&entry.dn)?,
+            dn: normalize_dn(entry)?,
             login,
-            groups: groups.collect::<Result<_, _>>()?,
+            groups: collect_groups(&groups)?,
         })
     }
 }
@@ -439,6 +457,11 @@ async fn search_bases(
     Ok(found)
 }
 
+/// Returns all matching entries, or more than `max` of them. Large searches are paged (RFC 2696).
+///
+/// # Errors
+///
+/// Fails if the server ends the search early, such as at its own size or time limit.
 async fn search(
     conn: &mut ldap3::Ldap,
     base: &str,
@@ -447,23 +470,55 @@ async fn search(
     attribute: &str,
     max: u16,
 ) -> io::Result<Vec<SearchEntry>> {
-    conn.with_search_options(SearchOptions::new().sizelimit(i32::from(max) + 1));
-    let SearchResult(entries, result) = conn.search(base, scope, filter, [attribute]).await?;
-    match result.rc {
-        SUCCESS => {}
-        // With fewer entries, the server applied a lower limit of its own and the result is
-        // incomplete.
-        SIZE_LIMIT_EXCEEDED if entries.len() > usize::from(max) => {}
-        NO_SUCH_OBJECT if scope == Scope::Base => {}
-        _ => return Err(ldap3::LdapError::from(result).into()),
+    let mut found = Vec::new();
+    let mut cookie = Vec::new();
+    loop {
+        conn.with_search_options(SearchOptions::new().sizelimit(i32::from(max) + 1));
+        if max >= PAGE_SIZE {
+            conn.with_controls(PagedResults {
+                size: PAGE_SIZE.into(),
+                cookie,
+            });
+        }
+        let SearchResult(entries, result) = conn.search(base, scope, filter, [attribute]).await?;
+        found.extend(entries.into_iter().map(SearchEntry::construct));
+        if found.len() > usize::from(max) || (result.rc == NO_SUCH_OBJECT && scope == Scope::Base) {
+            return Ok(found);
+        }
+        cookie = next_page_cookie(&result.success()?.ctrls);
+        if cookie.is_empty() {
+            return Ok(found);
+        }
     }
-    Ok(entries.into_iter().map(SearchEntry::construct).collect())
 }
 
-/// Returns a name as the cluster state stores it. An LDAP DN has several equivalent spellings.
-pub(crate) fn normalize_name(name: &str) -> String {
-    let dn = DistinguishedName::parse(name).filter(|_| is_distinguished_name(name));
-    dn.map_or_else(|| name.to_owned(), |name| name.to_string())
+/// Returns the cookie for the next page. It is empty after the last page, and if the server does
+/// not support paging.
+fn next_page_cookie(controls: &[Control]) -> Vec<u8> {
+    let paging = controls
+        .iter()
+        .find(|control| matches!(control.0, Some(ControlType::PagedResults)));
+    paging.map_or_else(Vec::new, |control| control.1.parse::<PagedResults>().cookie)
+}
+
+/// Returns the normalized DN of a search result.
+fn normalize_dn(entry: &SearchEntry) -> io::Result<String> {
+    let invalid = || io::Error::other("the server returned an invalid or overlong DN");
+    let name = DistinguishedName::parse(&entry.dn).ok_or_else(invalid)?;
+    Ok(name.to_string())
+}
+
+/// Returns the normalized DNs of all groups, or an error if they exceed a limit.
+fn collect_groups(entries: &[SearchEntry]) -> io::Result<BTreeSet<String>> {
+    let groups: BTreeSet<String> = entries.iter().map(normalize_dn).collect::<Result<_, _>>()?;
+    let bytes: usize = groups.iter().map(String::len).sum();
+    if entries.len() > usize::from(GROUPS_MAX) || bytes > GROUP_BYTES_MAX {
+        return Err(io::Error::other(format!(
+            "the user has more than {GROUPS_MAX} groups, or their DNs exceed {GROUP_BYTES_MAX} \
+             bytes; narrow group_search_filter"
+        )));
+    }
+    Ok(groups)
 }
 
 #[cfg(test)]
@@ -507,6 +562,23 @@ mod tests {
                 "{filter} {entered}"
             );
         }
+    }
+
+    #[test]
+    fn groups_beyond_a_limit_are_rejected_and_not_truncated() {
+        let collect = |count: usize, width: usize| {
+            let entry = |number| SearchEntry {
+                dn: format!("cn={number:0width$},o=a"),
+                attrs: [].into(),
+                bin_attrs: [].into(),
+            };
+            let entries: Vec<SearchEntry> = (0..count).map(entry).collect();
+            collect_groups(&entries).ok().map(|groups| groups.len())
+        };
+        assert_eq!(collect(1000, 100), Some(1000));
+        assert_eq!(collect(1001, 4), None);
+        assert_eq!(collect(200, 1000), None);
+        assert_eq!(collect(1, 2000), None);
     }
 
     #[test]

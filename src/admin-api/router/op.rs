@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use auth::{Action, Resource};
+use auth::{Action, Resource, normalize_name};
 use cluster_state::{AssignMode, PolicyTarget, State};
 use http::Method;
 use kms::Keyring;
@@ -23,7 +23,6 @@ use crate::iam::{
 };
 use crate::kms::batch::JobOp;
 use crate::kms::master_keys::KmsOp;
-use crate::providers::ldap::normalize_name;
 use crate::request::{parse_bucket, split_names};
 use crate::router::cluster_op::ClusterOp;
 
@@ -231,7 +230,7 @@ impl Op {
                     .value("configName")
                     .filter(|name| !name.is_empty() && query.value("allConfigs") != Some("true"));
                 let (user_filter, key_types) =
-                    (UserFilter::parse(query, "users"), KeyTypes::parse(query)?);
+                    (UserFilter::parse_subjects(query), KeyTypes::parse(query)?);
                 return Ok(Some(Self::ListOidcKeys(
                     only.map(str::to_owned),
                     user_filter,

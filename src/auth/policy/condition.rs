@@ -11,6 +11,7 @@ use super::{Effect, keys};
 use crate::sigv4::parse_date;
 
 const ARN_PARTS: usize = 6;
+const SOURCE_IP: &str = "aws:sourceip";
 
 /// One condition: an operator applied to a condition key.
 #[derive(Debug, Clone, PartialEq)]
@@ -106,10 +107,19 @@ impl Condition {
         if values.is_empty() {
             return Err(format!("Missing values in a Condition: {operator}"));
         }
-        let (negated, predicate) = parse_predicate(name, values, variables)
+        let key = key.to_ascii_lowercase();
+        let values = if name.starts_with("String") || name.starts_with("Arn") {
+            values
+                .iter()
+                .map(|value| keys::normalize_value(&key, value))
+                .collect()
+        } else {
+            values.to_vec()
+        };
+        let (negated, predicate) = parse_predicate(name, &values, variables)
             .ok_or_else(|| format!("Invalid Condition type : {operator}"))??;
         Ok(Self {
-            key: key.to_ascii_lowercase(),
+            key,
             quantifier,
             if_exists,
             negated,
@@ -164,15 +174,23 @@ impl Condition {
         !self.negated && !self.if_exists && self.quantifier != Quantifier::All
     }
 
-    /// Returns whether the values identify particular callers: they have no wildcards or variables,
-    /// and no network covers much of the internet.
+    /// Returns whether the values identify particular callers: they have no wildcards or variables.
     pub(super) fn has_fixed_values(&self) -> bool {
         match &self.predicate {
             Predicate::Text(patterns) => patterns.iter().all(Pattern::is_literal),
+            // An IPv6 address has enough colons to match an ARN pattern.
+            Predicate::Arn(_) if self.key == SOURCE_IP => false,
             // Only the last component of an ARN names the user.
             Predicate::Arn(names) => names.iter().all(|[.., user]| user.is_literal()),
-            Predicate::Network(networks) => !networks.iter().any(Network::is_broad),
             _ => false,
+        }
+    }
+
+    /// Returns the networks to which the condition limits the caller's address, if it does.
+    pub(super) fn source_networks(&self) -> Option<&[Network]> {
+        match &self.predicate {
+            Predicate::Network(all) if self.key == SOURCE_IP && self.is_allowlist() => Some(all),
+            _ => None,
         }
     }
 
@@ -446,6 +464,29 @@ mod tests {
         assert!(!holds("ForAnyValue:StringEquals", &two, &[]));
         assert!(holds("ForAnyValue:StringNotEquals", &two, &["a", "c"]));
         assert!(!holds("ForAllValues:StringNotEquals", &two, &["a", "c"]));
+    }
+
+    #[test]
+    fn ldap_names_match_in_any_spelling() {
+        let dn = "cn=a b,ou=groups,o=c";
+        for (key, pattern, value, expected) in [
+            ("LDAP:groups", "CN=A  B, OU = Groups, O=\\43", dn, true),
+            ("ldap:groups", "CN=A*, OU=Groups, *", dn, true),
+            ("ldap:groups", "*OU = Groups*", dn, true),
+            ("ldap:groups", "CN=${ldap:username, 'A B'}, *", dn, true),
+            ("ldap:groups", "CN=A B\\, OU=Groups, *", dn, false),
+            ("ldap:username", "Ann", "ann", true),
+            ("aws:groups", "*, O=C", dn, true),
+            ("aws:groups", "Staff", "staff", false),
+            ("aws:username", "UID=Ann, O=C", "uid=ann,o=c", true),
+            ("aws:username", "openid=A,O=C", "openid=a,o=c", false),
+            ("jwt:groups", "CN=A,O=C", "CN=A,O=C", true),
+        ] {
+            let mut context = ConditionValues::default();
+            context.set(key, value);
+            let condition = Condition::parse("StringLike", key, &[pattern.to_owned()], true);
+            assert_eq!(condition.unwrap().evaluate(&context), expected, "{pattern}");
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! The supported condition keys. Others never have a value; see `foreign` for those of AWS.
 
 use crate::action::Action;
+use crate::dn::{normalize_name, normalize_pattern};
 
 /// The key for the TLS version, which releases below format level 3 reject.
 pub(super) const TLS_VERSION: &str = "s3:tlsversion";
@@ -98,6 +99,23 @@ pub(super) fn is_variable(key: &str) -> bool {
         name.is_some_and(|name| names.contains(&name))
     };
     KEYS.contains(&key) || known("s3:", &HEADERS) || known("jwt:", &JWT_CLAIMS)
+}
+
+/// Returns a policy's value for a lower-case key in the spelling that requests use. This changes
+/// only LDAP names, which have many equivalent spellings.
+pub(super) fn normalize_value(key: &str, value: &str) -> String {
+    match key {
+        "ldap:groups" | "ldap:user" => normalize_pattern(value),
+        "ldap:username" => value.to_lowercase(),
+        // The names of local groups are case-sensitive, and have no commas.
+        "aws:groups" if value.contains(',') && value.contains('=') => normalize_pattern(value),
+        "aws:username" | "aws:userid" => normalize_name(value),
+        "aws:principalarn" => match value.split_once(":user/") {
+            Some((account, user)) => format!("{account}:user/{}", normalize_name(user)),
+            None => value.to_owned(),
+        },
+        _ => value.to_owned(),
+    }
 }
 
 /// Returns whether a key in lower case is the value of a tag.

@@ -9,8 +9,10 @@ use super::document::{
 use super::foreign::{self, ForeignKey};
 use super::keys;
 use super::pattern::{Pattern, Syntax};
+use super::wildcards;
 use super::{AccessRequest, Effect, KMS_ARN_PREFIX, MalformedPolicy, PolicyKind, S3_ARN_PREFIX};
 use crate::action::{Action, ActionSet};
+use crate::dn::normalize_name;
 
 const WITHOUT_VARIABLES: Syntax = Syntax::Wildcards { variables: false };
 
@@ -20,6 +22,8 @@ pub(super) struct Statement {
     pub(super) effect: Effect,
     pub(super) principals: Element<Principal>,
     pub(super) actions: ActionSet,
+    /// The privileged actions that an Allow names, and does not just match with a wildcard.
+    pub(super) named_actions: ActionSet,
     pub(super) resources: Element<Pattern>,
     pub(super) conditions: Vec<Condition>,
     /// See [`covers_all_resources`].
@@ -54,7 +58,7 @@ impl Principal {
             _ => {
                 let (_, user) = name.strip_prefix("arn:aws:iam::")?.split_once(":user/")?;
                 let is_valid = !user.is_empty() && !user.contains(['*', '?']);
-                is_valid.then(|| Self::User(user.to_owned()))
+                is_valid.then(|| Self::User(normalize_name(user)))
             }
         }
     }
@@ -128,17 +132,25 @@ impl Statement {
         };
         let actions = Element::parse(raw.action, raw.not_action, "Action", parse_actions)?;
         let is_denied = (effect == Effect::Deny) != raw.not_principal.is_some();
-        let statement = Self {
+        let mut statement = Self {
             effect,
             principals: Element::parse(principal, raw.not_principal, "Principal", |raw| {
                 parse_principals(raw, is_denied)
             })?,
             actions: resolve_actions(&actions, effect, policy_kind),
+            named_actions: ActionSet::default(),
             resources: Element::parse(resource, raw.not_resource, "Resource", parse_resources)?,
             conditions: parse_conditions(raw.condition, effect, variables)?,
             covers_all_resources,
         };
         statement.check_keys()?;
+        // After the check, which stored policies must keep passing.
+        if effect == Effect::Allow {
+            let can_grant = |it: &Action| wildcards::can_grant(&actions, policy_kind, *it);
+            let is_named = |it: &Action| it.is_privileged() && wildcards::names(&actions, *it);
+            statement.actions = statement.actions.iter().filter(can_grant).collect();
+            statement.named_actions = statement.actions.iter().filter(is_named).collect();
+        }
         Ok((statement, actions))
     }
 
@@ -168,6 +180,8 @@ impl Statement {
             && self.principals == other.principals;
         if can_merge {
             self.actions = self.actions.iter().chain(other.actions.iter()).collect();
+            let named = self.named_actions.iter().chain(other.named_actions.iter());
+            self.named_actions = named.collect();
         }
         can_merge
     }

@@ -3,7 +3,109 @@
 
 use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
+
 use super::{CommandError, Credential, Group, Identities, IndexKey, User};
+use crate::shared::Shared;
+
+/// The outcome of a periodic lookup of an LDAP user (decision 0082).
+///
+/// It carries the thresholds, so that all nodes reach the same result whatever their settings.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum LookupOutcome {
+    /// The user's record matches the LDAP server.
+    Succeeded,
+    /// The lookup failed although the server responds to other searches.
+    Failed {
+        /// The number of such failures that suspends the user.
+        failures_max: u8,
+    },
+    /// The server is unreachable, or fails all searches.
+    Unavailable {
+        /// How long after the first failure the user is suspended, in milliseconds.
+        grace_ms: u64,
+    },
+}
+
+/// The failed lookups of an LDAP user since the last successful one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LookupFailure {
+    /// The time of the first failure, in Unix milliseconds.
+    since_ms: u64,
+    /// The number of [`LookupOutcome::Failed`] outcomes.
+    count: u8,
+    suspension: Option<Suspension>,
+}
+
+/// Why the credentials of an LDAP user are rejected until the next successful lookup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Suspension {
+    /// The user's own lookup keeps failing.
+    LookupFailed,
+    /// An outage of the LDAP server has outlasted the grace period.
+    Outage,
+}
+
+impl Suspension {
+    /// Returns the cause and the remedy, for the user and for administrators.
+    pub fn message(self) -> &'static str {
+        match self {
+            Self::LookupFailed => {
+                "The account is suspended because its LDAP lookup keeps failing. Access returns \
+                 after the next successful lookup; the server log has the cause."
+            }
+            Self::Outage => {
+                "The account is suspended because the LDAP server has been unavailable for too \
+                 long. Access returns when the LDAP server does."
+            }
+        }
+    }
+}
+
+impl LookupOutcome {
+    /// Returns a user's failure record after this outcome. Only a success ends a suspension.
+    pub fn apply_to(self, before: Option<LookupFailure>, now_ms: u64) -> Option<LookupFailure> {
+        let mut failure = before.unwrap_or(LookupFailure {
+            since_ms: now_ms,
+            count: 0,
+            suspension: None,
+        });
+        match self {
+            Self::Succeeded => return None,
+            Self::Failed { failures_max } => {
+                failure.count = failure.count.saturating_add(1).min(failures_max);
+                if failure.count == failures_max {
+                    failure.suspension = Some(Suspension::LookupFailed);
+                }
+            }
+            Self::Unavailable { grace_ms } => {
+                if now_ms.saturating_sub(failure.since_ms) >= grace_ms {
+                    failure.suspension.get_or_insert(Suspension::Outage);
+                }
+            }
+        }
+        Some(failure)
+    }
+}
+
+impl User {
+    /// Returns why this LDAP user is suspended, or `None` if the user is not.
+    pub fn suspension(&self) -> Option<Suspension> {
+        self.lookup_failure?.suspension
+    }
+
+    /// Whether the user is enabled and not suspended.
+    pub fn is_active(&self) -> bool {
+        self.enabled && self.suspension().is_none()
+    }
+
+    /// Returns the groups for policy conditions, which include LDAP groups without policies.
+    pub fn all_groups(&self) -> Shared<BTreeSet<String>> {
+        self.ldap_groups
+            .clone()
+            .unwrap_or_else(|| self.groups.clone().into())
+    }
+}
 
 /// Whether `name` is an LDAP distinguished name. Local names cannot contain a comma, because commas
 /// separate lists of names.
@@ -50,6 +152,55 @@ impl Identities {
         Ok(())
     }
 
+    pub(super) fn set_ldap_user(
+        &mut self,
+        name: &str,
+        login: &str,
+        groups: &BTreeSet<String>,
+        epoch: u64,
+        now_ms: u64,
+    ) -> Result<(), CommandError> {
+        self.sync_ldap_user(name, login, groups, epoch, now_ms)?;
+        let mut user = self.user_mut(name)?;
+        user.ldap_groups = Some(groups.clone().into());
+        user.lookup_failure = None;
+        Ok(())
+    }
+
+    pub(super) fn record_ldap_lookups(
+        &mut self,
+        users: &[String],
+        outcome: LookupOutcome,
+        now_ms: u64,
+    ) {
+        for name in users {
+            if let Some(mut user) = self.users.get_mut(name) {
+                user.lookup_failure = outcome.apply_to(user.lookup_failure, now_ms);
+            }
+        }
+    }
+
+    /// Creates an LDAP group unless it exists. Its known members join at once, so that a Deny does
+    /// not wait for the LDAP server.
+    pub(super) fn ensure_ldap_group(&mut self, name: &str, now_ms: u64) {
+        if self.groups.contains_key(name) {
+            return;
+        }
+        self.ensure_group(name, now_ms);
+        let is_member = |user: &User| {
+            user.ldap_groups
+                .as_ref()
+                .is_some_and(|all| all.contains(name))
+        };
+        let members = self.users.iter().filter(|(_, user)| is_member(user));
+        let members: Vec<String> = members.map(|(member, _)| member.clone()).collect();
+        for member in members {
+            if let Some(mut member) = self.users.get_mut(&member) {
+                member.groups.insert(name.to_owned());
+            }
+        }
+    }
+
     /// Creates an LDAP user unless it exists.
     pub(super) fn ensure_ldap_user(&mut self, name: &str, epoch: u64, now_ms: u64) {
         let new = || User {
@@ -63,6 +214,8 @@ impl Identities {
             changed_ms: now_ms,
             sessions_since: epoch,
             login: Some(String::new()),
+            ldap_groups: None,
+            lookup_failure: None,
         };
         self.users.ensure(name, new);
     }
@@ -77,7 +230,7 @@ impl Identities {
         self.groups.ensure(name, new);
     }
 
-    /// Removes an LDAP group that has no policies, since its membership has no effect.
+    /// Removes an LDAP group that has no policies. It stays in [`User::ldap_groups`].
     pub(super) fn prune_ldap_group(&mut self, name: &str) {
         let policies = self.groups.get(name).map(|group| group.policies.len());
         if !is_distinguished_name(name) || policies != Some(0) {
@@ -91,12 +244,55 @@ impl Identities {
         }
     }
 
-    /// Returns those of `groups` that are stored. Keeping every group of a large LDAP server could
-    /// exceed the size limit.
+    /// Returns those of `groups` that have a record.
     pub(crate) fn groups_with_policies(&self, groups: &BTreeSet<String>) -> BTreeSet<String> {
         let groups = groups
             .iter()
             .filter(|group| self.groups.contains_key(group));
         groups.cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FAILED: LookupOutcome = LookupOutcome::Failed { failures_max: 3 };
+    const UNAVAILABLE: LookupOutcome = LookupOutcome::Unavailable { grace_ms: 4 };
+    const SUCCEEDED: LookupOutcome = LookupOutcome::Succeeded;
+
+    /// Applies one outcome per millisecond.
+    fn suspension_after(outcomes: &[LookupOutcome]) -> Option<Suspension> {
+        let mut failure = None;
+        for (now_ms, outcome) in (100..).zip(outcomes) {
+            failure = outcome.apply_to(failure, now_ms);
+        }
+        failure?.suspension
+    }
+
+    #[test]
+    fn third_failure_without_a_success_suspends() {
+        let suspended = Some(Suspension::LookupFailed);
+        assert_eq!(suspension_after(&[FAILED, UNAVAILABLE, FAILED]), None);
+        assert_eq!(suspension_after(&[FAILED, FAILED, SUCCEEDED, FAILED]), None);
+        assert_eq!(
+            suspension_after(&[FAILED, UNAVAILABLE, FAILED, FAILED]),
+            suspended
+        );
+        assert_eq!(
+            suspension_after(&[FAILED, FAILED, FAILED, UNAVAILABLE]),
+            suspended
+        );
+        assert_eq!(suspension_after(&[FAILED; 300]), suspended);
+    }
+
+    #[test]
+    fn outage_suspends_after_the_grace_period_until_a_success() {
+        assert_eq!(suspension_after(&[UNAVAILABLE; 4]), None);
+        let mut outcomes = vec![UNAVAILABLE; 5];
+        outcomes.push(FAILED);
+        assert_eq!(suspension_after(&outcomes), Some(Suspension::Outage));
+        outcomes.extend([SUCCEEDED, UNAVAILABLE]);
+        assert_eq!(suspension_after(&outcomes), None);
     }
 }

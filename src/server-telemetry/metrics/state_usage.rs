@@ -1,6 +1,6 @@
 //! Gauges for the size of the cluster state, its limits, its format level and rollouts.
 
-use cluster_state::{FormatLevel, Limit, Limits, State};
+use cluster_state::{FormatLevel, IndexKey, Limit, Limits, State};
 use prometheus::proto::MetricType::GAUGE;
 use rollout::Phase;
 
@@ -14,6 +14,7 @@ pub struct StateUsage {
     limits: Vec<(&'static str, u64)>,
     used: Vec<(&'static str, u64)>,
     levels: Vec<(&'static str, u64)>,
+    ldap_users: Vec<(&'static str, u64)>,
     rollout: Vec<(&'static str, u64)>,
     rollout_nodes: Vec<(&'static str, u64)>,
 }
@@ -34,6 +35,12 @@ impl StateUsage {
         gauges.levels = vec![
             ("active", state.format_level.0.into()),
             ("supported", FormatLevel::NEWEST.0.into()),
+        ];
+        let failing = || state.identities.users.find(IndexKey::LookupFailing);
+        let suspended = failing().filter(|(_, user)| user.suspension().is_some());
+        gauges.ldap_users = vec![
+            ("failing", failing().count() as u64),
+            ("suspended", suspended.count() as u64),
         ];
         let rollout = state.rollouts.unfinished();
         let is_in = |name| {
@@ -70,6 +77,8 @@ impl StateUsage {
         gauge("sarsen_cluster_state_limit_used", help, "limit", &self.used);
         let help = "The cluster's format level, and the highest that this node supports.";
         gauge("sarsen_cluster_format_level", help, "kind", &self.levels);
+        let help = "LDAP users whose last lookup failed, and those of them who are suspended.";
+        gauge("sarsen_cluster_ldap_users", help, "state", &self.ldap_users);
         let help = "1 if a rolling update, restart or drain is in this state.";
         gauge("sarsen_cluster_rollout_state", help, "state", &self.rollout);
         let help = "Nodes in the unfinished rollout, and drained nodes.";

@@ -8,7 +8,7 @@ use admin_types::access::{
 };
 use auth::{
     Action, BUCKET_POLICY_ACTIONS, Effect, MalformedPolicy, Mismatch, Owner, Policy, Resource,
-    StatementTrace,
+    StatementTrace, normalize_name,
 };
 use iam::{AccessSimulator, AppliedPolicy, PolicySource};
 use s3_types::{ErrorCode, S3Error};
@@ -17,7 +17,6 @@ use serde_json::Value;
 use super::{SimulatedRequest, authorize_other_users, simulate_caller, simulate_other};
 use crate::context::AdminContext;
 use crate::iam::policies::policy_json;
-use crate::providers::ldap::normalize_name;
 use crate::request::{invalid_argument, parse_bucket};
 
 /// Maximum number of statements in a response.
@@ -36,10 +35,11 @@ pub(super) async fn explain(ctx: &AdminContext) -> Result<Explanation, S3Error> 
     apply_drafts(&mut simulator, &body, &request)?;
     let allowed = request.is_allowed(&simulator);
     let mut is_complete = request.context.overruns() == 0;
+    let requires_name = simulator.requires_name(request.action, &request.context);
     let mut traces = Vec::new();
     for policy in simulator.policies() {
         ctx.requester.yield_if_busy().await;
-        match trace_policy(policy, &simulator, &request, ctx) {
+        match trace_policy(policy, &simulator, &request, requires_name, ctx) {
             Some(statements) => traces.push((policy, statements)),
             None => is_complete = false,
         }
@@ -64,10 +64,16 @@ pub(super) async fn explain(ctx: &AdminContext) -> Result<Explanation, S3Error> 
     }
     let owner = simulator.owner.as_ref();
     let user = owner.map_or("", |owner| owner.user().unwrap_or(ctx.root_access_key()));
+    let mut summary = summarize(reason, request.action, &statements);
+    if reason == DecisionReason::ImplicitDeny && requires_name {
+        summary = format!("{summary} {}", request.action.privilege_hint());
+    } else if !allowed && owner.is_none() && ctx.requester.guardrails().blocks_public_access {
+        summary.push_str(" Public policies do not apply: `limits block_public_access` is on.");
+    }
     Ok(Explanation {
         allowed,
         reason,
-        summary: summarize(reason, request.action, &statements),
+        summary,
         user: user.to_owned(),
         statements,
     })
@@ -127,6 +133,7 @@ fn trace_policy(
     policy: &AppliedPolicy,
     simulator: &AccessSimulator,
     request: &SimulatedRequest,
+    requires_name: bool,
     ctx: &AdminContext,
 ) -> Option<Vec<StatementTrace>> {
     let (parsed, text) = (policy.parsed.as_ref()?, policy.text(&ctx.state)?);
@@ -145,11 +152,13 @@ fn trace_policy(
             }
         }
     }
-    if policy.source == PolicySource::Bucket && BUCKET_POLICY_ACTIONS.contains(&request.action) {
-        for statement in statements
-            .iter_mut()
-            .filter(|it| it.effect == Effect::Allow)
-        {
+    for statement in &mut statements {
+        let cannot_grant = match policy.source {
+            PolicySource::Bucket => BUCKET_POLICY_ACTIONS.contains(&request.action),
+            PolicySource::Identity => requires_name && !statement.names_action,
+            PolicySource::DisabledGroup | PolicySource::Inline => false,
+        };
+        if statement.effect == Effect::Allow && cannot_grant {
             statement.mismatch = Some(Mismatch::Action);
         }
     }

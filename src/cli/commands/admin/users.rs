@@ -196,7 +196,7 @@ async fn list(session: &Session, alias: &str) -> Result<(), Error> {
             .await?;
     let mut groups = BTreeMap::new();
     for (name, user) in users {
-        let line = format!("{:<10} {name:<21} {}", user.status, user.policy_name);
+        let line = format!("{:<10} {name:<21} {}", status_text(&user), user.policy_name);
         let record = user_record(&client, &name, &user, &mut groups).await;
         session.output.print(record, line.trim_end())?;
     }
@@ -237,14 +237,25 @@ async fn print_merged_policy(session: &Session, alias: &str, name: &str) -> Resu
 async fn info(session: &Session, alias: &str, name: &str) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
     let user = get_user(&client, name).await?;
-    let line = format!(
+    let mut line = format!(
         "AccessKey: {name}\nStatus: {}\nPolicyName: {}\nMemberOf: [{}]",
-        user.status,
+        status_text(&user),
         user.policy_name,
         user.member_of.join(" ")
     );
+    if let Some(reason) = &user.suspension {
+        line.extend(["\nReason: ", reason]);
+    }
     let record = user_record(&client, name, &user, &mut BTreeMap::new()).await;
     session.output.print(record, line)
+}
+
+fn status_text(user: &UserInfo) -> &str {
+    if user.suspension.is_some() {
+        "suspended"
+    } else {
+        &user.status
+    }
 }
 
 /// Builds a user's JSON record. `groups` caches group policies across calls.
@@ -266,5 +277,5 @@ async fn user_record(
         }
         member_of.extend(groups.get(group).cloned());
     }
-    json!({ "accessKey": name, "policyName": user.policy_name, "userStatus": user.status, "memberOf": member_of })
+    json!({ "accessKey": name, "policyName": user.policy_name, "userStatus": status_text(user), "memberOf": member_of })
 }

@@ -6,6 +6,8 @@ import type { Policy } from "../policy/document";
 
 export interface UserInfo {
   status: string;
+  /** Why an LDAP user is suspended. */
+  suspension?: string;
   policyName?: string;
   memberOf?: string[];
   updatedAt: string;

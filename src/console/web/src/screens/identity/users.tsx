@@ -10,6 +10,8 @@ import {
   Empty,
   FormDialog,
   Menu,
+  Notice,
+  Status,
   Table,
   TextField,
   Time,
@@ -48,6 +50,11 @@ export function Users() {
   return name ? <UserDetails name={name} /> : <UserList />;
 }
 
+function UserStatus({ user }: { user: UserInfo }) {
+  if (user.suspension) return <Status tone="warning">Suspended</Status>;
+  return <EnabledStatus enabled={user.status === "enabled"} />;
+}
+
 function UserList() {
   return (
     <>
@@ -76,7 +83,7 @@ function UserList() {
               },
               {
                 header: "Status",
-                cell: (user) => <EnabledStatus enabled={user.status === "enabled"} />,
+                cell: (user) => <UserStatus user={user} />,
                 sort: (user) => user.status,
               },
               {
@@ -114,10 +121,11 @@ function UserDetails({ name }: { name: string }) {
       {(user) => (
         <>
           <DetailHeading title={name} back={href("identity/users")}>
-            <EnabledStatus enabled={user.status === "enabled"} />
+            <UserStatus user={user} />
             <Button href={href("identity/explain", { user: name })}>Explain access</Button>
             <UserMenu name={name} status={user.status} />
           </DetailHeading>
+          {user.suspension && <Notice tone="warning">{user.suspension}</Notice>}
           <div class="grid">
             <PoliciesCard kind="user" name={name} policies={splitNames(user.policyName)} />
             <AssignmentCard

@@ -1,8 +1,10 @@
 //! Distinguished names (RFC 4514), normalized so that equivalent spellings map to one name in the
-//! cluster state.
+//! cluster state and in policies.
 
 /// Maximum length of a normalized DN, in bytes.
 const LEN_MAX: usize = 1024;
+/// The kinds of provider that start the names of federated users, as in `openid-staff=ann`.
+const FEDERATED_PROVIDERS: [&str; 3] = ["openid", "custom", "tls"];
 
 /// A normalized DN: its components, most specific first, in lower case and without insignificant
 /// spaces.
@@ -12,19 +14,13 @@ pub struct DistinguishedName(Vec<String>);
 impl DistinguishedName {
     /// Parses and normalizes a DN. Returns `None` if it is invalid or too long.
     pub fn parse(text: &str) -> Option<Self> {
-        let part = |text| {
-            let pairs = split(text, '+').into_iter().map(normalize_pair);
-            let mut pairs = pairs.collect::<Option<Vec<_>>>()?;
-            pairs.sort_unstable();
-            Some(pairs.join("+"))
-        };
-        let parts = split(text, ',').into_iter().map(part);
+        let parts = split(text, ',').into_iter().map(normalize_component);
         let name = Self(parts.collect::<Option<_>>()?);
         (name.to_string().len() <= LEN_MAX).then_some(name)
     }
 
     /// Returns whether this DN is a strict descendant of `other`.
-    pub(crate) fn is_below(&self, other: &Self) -> bool {
+    pub fn is_below(&self, other: &Self) -> bool {
         self.0.len() > other.0.len() && self.0.ends_with(&other.0)
     }
 }
@@ -33,6 +29,38 @@ impl std::fmt::Display for DistinguishedName {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(&self.0.join(","))
     }
+}
+
+/// Returns a user or group name as the cluster state stores it.
+///
+/// Only LDAP names change. The name of a federated user is case-sensitive, even if it contains a
+/// DN.
+pub fn normalize_name(name: &str) -> String {
+    let provider = name.split(['=', '-']).next().unwrap_or_default();
+    let is_ldap = name.contains(',') && !FEDERATED_PROVIDERS.contains(&provider);
+    let dn = is_ldap.then(|| DistinguishedName::parse(name)).flatten();
+    dn.map_or_else(|| name.to_owned(), |dn| dn.to_string())
+}
+
+/// Normalizes a DN from a policy, in which wildcards and variables may replace any part.
+pub(crate) fn normalize_pattern(pattern: &str) -> String {
+    let normalize = |component: &str| {
+        normalize_component(component).unwrap_or_else(|| {
+            let words: Vec<&str> = component.split_whitespace().collect();
+            let text = words.join(" ").to_lowercase();
+            text.replace(" =", "=").replace("= ", "=")
+        })
+    };
+    let components: Vec<String> = split(pattern, ',').into_iter().map(normalize).collect();
+    components.join(",")
+}
+
+/// Normalizes one component, which has one or more pairs joined by `+`.
+fn normalize_component(text: &str) -> Option<String> {
+    let pairs = split(text, '+').into_iter().map(normalize_pair);
+    let mut pairs = pairs.collect::<Option<Vec<_>>>()?;
+    pairs.sort_unstable();
+    Some(pairs.join("+"))
 }
 
 /// Splits `text` at unescaped separators.
@@ -118,6 +146,21 @@ mod tests {
         assert_eq!(two.as_deref(), Some("cn=ann+sn=lee,o=a"));
         let special = normalize("cn=Lee\\2C \\\"Ann\\\"\\0a,o=a=b");
         assert_eq!(special.as_deref(), Some("cn=lee\\, \\\"ann\\\"\\0a,o=a=b"));
+    }
+
+    #[test]
+    fn only_ldap_names_are_normalized() {
+        assert_eq!(normalize_name("CN=Ann, O=A"), "cn=ann,o=a");
+        for name in [
+            "Ann",
+            "A=B",
+            "openid=CN=Ann,O=A",
+            "openid-a=B,O=A",
+            "tls=B,O=A",
+            "custom=B,O=A",
+        ] {
+            assert_eq!(normalize_name(name), name);
+        }
     }
 
     #[test]
