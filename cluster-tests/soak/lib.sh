@@ -35,6 +35,17 @@ require_next_release() {
     export NEXT_BINARY=$state/next/sarsen
 }
 
+require_keycloak() {
+    local version=26.7.3 prefix=$PWD/.tools/keycloak
+    require 'command -v java && command -v mvn' default-jre-headless maven
+    export KEYCLOAK_ARCHIVE=$prefix/keycloak-quarkus-dist-$version.tar.gz
+    if [ -e "$KEYCLOAK_ARCHIVE" ]; then return; fi
+    log "installing Keycloak into .tools"
+    mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
+        -Dartifact="org.keycloak:keycloak-quarkus-dist:$version:tar.gz" -DoutputDirectory="$prefix" ||
+        fail "could not download Keycloak with Maven"
+}
+
 # Prints COUNT, or a twentieth of it with --quick.
 scale() { echo $((($1 + divisor - 1) / divisor)); } # COUNT
 shard() { pytest -n "$workers" --shard "$part/$((parts * divisor))" "$@"; }
