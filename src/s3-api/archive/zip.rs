@@ -12,12 +12,13 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header::{ACCEPT_RANGES, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::request::Parts;
 use http::{Method, StatusCode};
-use s3_types::{ErrorCode, ListObjectsV2, ListedObject, Page, ReadObject, S3Error};
+use s3_types::{ErrorCode, EventName, ListObjectsV2, ListedObject, Page, ReadObject, S3Error};
 use store::StoredVersion;
 use types::{BucketId, BucketName, ByteRange, Etag, ObjectKey, RecordHeader};
 
 use super::zip_format::{self, LOCAL_HEADER_LEN, TAIL_LEN, ZipMember};
 use crate::error::map_store_error;
+use crate::events::publish_read;
 use crate::handler::S3Handler;
 use crate::object::{self, apply_response_overrides, check_overrides, load_sse, resolve_range};
 use crate::request::S3Request;
@@ -56,13 +57,16 @@ struct ZipObject<'a> {
 }
 
 impl<'a> ZipObject<'a> {
+    /// Opens the archive, and publishes the access as `event`.
     async fn open(
         handler: &'a S3Handler,
         req: &S3Request,
         (bucket, key): (&BucketName, &'a ObjectKey),
         mut found: StoredVersion,
+        event: EventName,
     ) -> Result<Self, S3Error> {
         let sse_mode = load_sse(handler, req, (bucket, key), &mut found.metadata).await?;
+        publish_read(handler, req, (event, bucket, key), &found, None);
         Ok(Self {
             handler,
             bucket: req.bucket(bucket)?.id(),
@@ -157,7 +161,11 @@ async fn plan_read<'a>(
     }
     let (found, versioned) =
         object::find(handler, req, (&op.bucket, &op.key, op.version), method).await?;
-    let archive = ZipObject::open(handler, req, (&op.bucket, &op.key), found).await?;
+    let event = match method {
+        "HEAD" => EventName::Head,
+        _ => EventName::Get,
+    };
+    let archive = ZipObject::open(handler, req, (&op.bucket, &op.key), found, event).await?;
     // Of several files with one name, the last replaces the others.
     let mut last = None;
     let remember = |member: ZipMember| {
@@ -344,7 +352,7 @@ pub(crate) async fn list(
         }));
     };
     grant.recheck_tags(&ctx, None, &found)?;
-    let archive = ZipObject::open(handler, req, (&op.bucket, key), found).await?;
+    let archive = ZipObject::open(handler, req, (&op.bucket, key), found, EventName::Get).await?;
     let max = usize::try_from(op.scope.keys_max).unwrap_or(0);
     let mut names = first_names(&archive, op, max + 1).await?;
     let is_truncated = names.len() > max && names.pop_last().is_some();
