@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// The display name of the service account of every link.
+pub const LINK_ACCOUNT_NAME: &str = "share-link";
+
 const ACCESS_KEY_LEN: usize = 20;
 const SECRET_KEY_LEN: usize = 40;
 

@@ -160,8 +160,16 @@ impl S3Request {
         let bucket = self.state.buckets.get(name.as_str());
         let mut bucket = bucket.ok_or(ErrorCode::NoSuchBucket)?.clone();
         // A standby must store whatever its primary has accepted.
-        bucket.quota.take_if(|_| self.state.is_standby());
+        if self.state.is_standby() {
+            bucket.quota = None;
+            bucket.object_quota = None;
+        }
         Ok(bucket)
+    }
+
+    /// Returns the guardrails that the request's changes must respect.
+    pub(crate) fn guardrails(&self) -> iam::Guardrails {
+        self.ctx.guardrails().for_changes(&self.state)
     }
 
     /// Reads the request's XML or JSON body, then authorizes the request again.
@@ -309,7 +317,8 @@ impl S3Handler {
         let write = (op, request.foreign.as_ref());
         let grant = authorization::authorize_op(self, &ctx, &state, write, action).await?;
         let signature = authenticated.verified.as_ref();
-        restrictions::check(&state, &request, signature, &self.owner)?;
+        restrictions::check(&state, &request, ctx.identity(), signature, &self.owner)?;
+        restrictions::check_foreign_times(&request, now)?;
         if !matches!(head.method, Method::GET | Method::HEAD) {
             restrictions::check_change(&state, &ctx, op, request.foreign.is_some())?;
         }

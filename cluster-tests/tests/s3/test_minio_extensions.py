@@ -260,6 +260,18 @@ def test_stalled_snowball_upload_does_not_block_a_small_archive(server):
         assert b"RequestTimeout" in stalled.makefile("rb").read()
 
 
+def test_links_and_anonymous_users_cannot_extract_archives(server):
+    mc, bucket, remote = client_and_bucket(server)
+    token = mc.records("share", "link", "create", f"{remote}/in/", "--upload")[0]["token"]
+    path, archive = f"/{bucket}/in/t", build_tar([("in/a", b"")])
+    link = {"user": token[:20], "secret": token[20:]}
+    mc("anonymous", "set", "upload", remote)
+    for headers, status in (SNOWBALL, 403), ({}, 200):
+        assert server.signed_request("PUT", path, archive, headers=headers, **link)[0] == status
+        assert server.raw_request("PUT", path, archive, headers)[0] == status
+    assert list_keys(server.client(), bucket) == ["in/t"]
+
+
 def test_snowball_authorizes_each_entry_before_it_writes_any(server):
     s3, bucket = server.client(), server.bucket()
     user = user_with(server, statement("Allow", ["s3:PutObject"], f"{bucket}/own/*"))

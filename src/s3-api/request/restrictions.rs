@@ -1,13 +1,14 @@
 //! Rejects authorized requests that a bucket's settings or the cluster's format level forbid.
 
 use admin_types::buckets::MIGRATION_BUCKET;
+use admin_types::links::LINK_ACCOUNT_NAME;
 use auth::{Action, Identity, Resource, VerifiedSignature};
 use cluster_state::{CommandError, FormatLevel, State, Versioning};
 use iam::RequestContext;
 use s3_types::{
     BodyChecksum, ErrorCode, Extension, Feature, ObjectOwnership, Op, Owner, Request, S3Error,
 };
-use types::VersionId;
+use types::{Timestamp, VersionId};
 
 use crate::metadata::to_stored_kind;
 
@@ -15,6 +16,7 @@ use crate::metadata::to_stored_kind;
 pub(super) fn check(
     state: &State,
     request: &Request,
+    caller: &Identity,
     signature: Option<&VerifiedSignature>,
     owner: &Owner,
 ) -> Result<(), S3Error> {
@@ -22,6 +24,9 @@ pub(super) fn check(
     check_acl(state, request)?;
     request.check_requirements(owner)?;
     check_extension_signed(request, signature)?;
+    if matches!(request.extension, Some(Extension::Snowball(_))) {
+        check_may_extract(state, caller)?;
+    }
     check_format_level(state, request)?;
     check_foreign(state, request)
 }
@@ -58,6 +63,31 @@ fn check_writable(state: &State, caller: &Identity, is_foreign: bool) -> Result<
     let message = "This site is a read-only standby. Write to the primary site, or run `sarsen \
                    standby promote`.";
     Err(S3Error::new(ErrorCode::AccessDenied, message))
+}
+
+/// Rejects a foreign change that is dated in the future. Later changes would inherit its time.
+pub(super) fn check_foreign_times(request: &Request, now: Timestamp) -> Result<(), S3Error> {
+    let Some(foreign) = &request.foreign else {
+        return Ok(());
+    };
+    // The time of a removal only identifies the version.
+    let is_removal = matches!(request.op, Op::DeleteObject(_)) && !foreign.is_delete_marker;
+    let changed = foreign.changed;
+    let times = [
+        foreign.modified,
+        changed.tags,
+        changed.retention,
+        changed.legal_hold,
+    ];
+    let mut times = times.into_iter().flatten();
+    if !is_removal && times.any(|time| iam::exceeds_clock_skew(time.to_timestamp(), now)) {
+        // A replication source retries this error code.
+        return Err(S3Error::invalid_request(
+            "The version, its tags or its lock are dated more than 15 minutes in the future. \
+             Check the clocks of both deployments.",
+        ));
+    }
+    Ok(())
 }
 
 /// Rejects a foreign version that the bucket cannot hold, and ends a permission check.
@@ -150,6 +180,23 @@ fn check_format_level(state: &State, request: &Request) -> Result<(), S3Error> {
             CommandError::FormatLevelTooLow.to_string(),
         )),
     }
+}
+
+/// Rejects an archive from a caller without an account, because one small request can create
+/// 100,000 objects.
+fn check_may_extract(state: &State, caller: &Identity) -> Result<(), S3Error> {
+    let is_link = |key: &str| {
+        let account = state.identities.service_accounts.get(key);
+        account.is_some_and(|account| account.name == LINK_ACCOUNT_NAME)
+    };
+    if caller
+        .access_key()
+        .is_some_and(|key| !is_link(key.as_str()))
+    {
+        return Ok(());
+    }
+    let message = "Anonymous users and share links cannot extract archives. Upload each file.";
+    Err(S3Error::new(ErrorCode::AccessDenied, message))
 }
 
 /// Rejects an extension whose header the signature cannot cover. Otherwise the holder of a
