@@ -23,6 +23,22 @@ pub struct BucketQuota {
     /// `hard`, or empty if there is no quota.
     #[serde(rename = "quotatype")]
     pub kind: String,
+    /// The limit on versions, delete markers and open uploads, a Sarsen extension. A request
+    /// without it keeps the current limit.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub objects: Option<u64>,
+    /// Returned for `usage=true`, once usage has been counted. A Sarsen extension.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub used: Option<QuotaUsage>,
+}
+
+/// What counts against the limits of a [`BucketQuota`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct QuotaUsage {
+    /// The charged bytes, including those for metadata and open uploads.
+    pub size: u64,
+    /// Versions, delete markers and open uploads.
+    pub objects: u64,
 }
 
 impl BucketQuota {
@@ -34,6 +50,19 @@ impl BucketQuota {
             kind: bytes.map_or("", |_| "hard").to_owned(),
             ..Self::default()
         }
+    }
+
+    /// Creates a quota with these limits. Returns `None` if there is neither.
+    pub fn from_limits(bytes: Option<u64>, objects: Option<u64>) -> Option<Self> {
+        (bytes.is_some() || objects.is_some()).then(|| Self {
+            objects,
+            ..Self::new(bytes)
+        })
+    }
+
+    /// Returns the object limit, if there is one.
+    pub fn object_limit(&self) -> Option<u64> {
+        self.objects.filter(|objects| *objects > 0)
     }
 
     /// Returns the size limit in bytes, if there is one.

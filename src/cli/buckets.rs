@@ -38,7 +38,10 @@ pub(crate) async fn configured_settings(client: &S3Client, bucket: &str) -> Vec<
         let request =
             AdminRequest::new(client, Method::GET, "get-bucket-quota").query("bucket", bucket);
         let quota: Value = request.read_json().await.unwrap_or_default();
-        if quota["size"].as_u64().max(quota["quota"].as_u64()) > Some(0) {
+        if ["size", "quota", "objects"]
+            .iter()
+            .any(|limit| quota[limit].as_u64() > Some(0))
+        {
             settings.push("quota");
         }
     }

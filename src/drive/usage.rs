@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::ops::AddAssign;
 use std::time::Duration;
 
-use types::{BucketId, RecordHeader, RecordKind, SequenceNumber, VersionId, sort_versions};
+use types::{
+    BucketId, QuotaCharge, RecordHeader, RecordKind, SequenceNumber, VersionId, sort_versions,
+};
 
 use crate::distribution::ObjectDistribution;
 use crate::record_key::KeySpace;
@@ -17,7 +19,7 @@ use crate::record_key::KeySpace;
 pub struct UsageCounters {
     /// Total size of all object versions.
     pub bytes: u64,
-    /// Total size of the parts of multipart uploads, including those that await removal.
+    /// Bytes charged for the parts of multipart uploads, including those that await removal.
     pub part_bytes: u64,
     /// Keys whose current version is an object.
     pub objects: u64,
@@ -32,6 +34,10 @@ pub struct UsageCounters {
     /// Object versions by their number of parity shards. No setting exceeds a parity of 8, so
     /// versions with that much are not counted.
     pub parities: [u64; 8],
+    /// Bytes charged for versions, delete markers and open uploads in addition to `bytes`.
+    pub overhead_bytes: u64,
+    /// All versions, delete markers and open uploads.
+    pub charged_objects: u64,
 }
 
 /// The usage of a range of buckets, according to the records on one drive.
@@ -60,6 +66,7 @@ impl UsageCounters {
             .chain(sizes)
             .chain(versions)
             .chain(&mut self.parities)
+            .chain([&mut self.overhead_bytes, &mut self.charged_objects])
     }
 
     /// Replaces each counter with `op(counter, other counter)`. With wrapping operations, a value
@@ -91,8 +98,8 @@ pub(crate) struct KeyUsage {
     counters: UsageCounters,
     /// The last version seen, other than the null version.
     last_version: Option<SequenceNumber>,
-    /// The newest record of the null version, whose records are not adjacent.
-    null: Option<RecordHeader>,
+    /// The newest record of the null version, whose records are not adjacent, and its length.
+    null: Option<(RecordHeader, u32)>,
     /// The last version to be created, among those that are not late.
     current: Option<RecordHeader>,
     late: Vec<RecordHeader>,
@@ -101,18 +108,18 @@ pub(crate) struct KeyUsage {
 }
 
 impl KeyUsage {
-    /// Adds the next record.
-    pub(crate) fn add_record(&mut self, header: &RecordHeader) {
+    /// Adds the next record, which takes `record_len` bytes without its inline data.
+    pub(crate) fn add_record(&mut self, header: &RecordHeader, record_len: u32) {
         if header.version == VersionId::Null {
-            if self.null.is_none_or(|null| null.seq < header.seq) {
-                self.null = Some(*header);
+            if self.null.is_none_or(|(null, _)| null.seq < header.seq) {
+                self.null = Some((*header, record_len));
             }
         } else if self.last_version.replace(header.created_seq) != Some(header.created_seq) {
-            self.add_version(header);
+            self.add_version(header, record_len);
         }
     }
 
-    fn add_version(&mut self, header: &RecordHeader) {
+    fn add_version(&mut self, header: &RecordHeader, record_len: u32) {
         let has_id = u64::from(header.version != VersionId::Null);
         match header.kind {
             RecordKind::Object => {
@@ -125,6 +132,9 @@ impl KeyUsage {
             RecordKind::DeleteMarker => self.counters.delete_markers += 1,
             RecordKind::Tombstone => return,
         }
+        let charge = QuotaCharge::for_record(header.size, record_len.into());
+        self.counters.overhead_bytes += charge.bytes - header.size;
+        self.counters.charged_objects += charge.objects;
         self.version_count += has_id;
         let is_older = |current: RecordHeader| current.created_seq < header.created_seq;
         if header.is_late() {
@@ -136,8 +146,8 @@ impl KeyUsage {
 
     /// Returns the usage of the key, which belongs to `space`.
     pub(crate) fn finish(mut self, space: KeySpace) -> UsageCounters {
-        if let Some(null) = self.null {
-            self.add_version(&null);
+        if let Some((null, record_len)) = self.null {
+            self.add_version(&null, record_len);
         }
         if !self.late.is_empty() {
             self.late.extend(self.current);
@@ -150,8 +160,14 @@ impl KeyUsage {
             return counters;
         };
         match space {
-            KeySpace::Uploads => counters.uploads = 1,
-            KeySpace::Parts => counters.part_bytes = current.size,
+            KeySpace::Uploads => {
+                counters.uploads = 1;
+                counters.charged_objects = 1;
+                counters.overhead_bytes = self.counters.overhead_bytes;
+            }
+            KeySpace::Parts => {
+                counters.part_bytes = current.size.saturating_add(self.counters.overhead_bytes)
+            }
             KeySpace::Objects => {
                 counters = self.counters;
                 counters.distribution.add_key(self.version_count);

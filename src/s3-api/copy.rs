@@ -20,11 +20,12 @@ use crate::multipart::{
     PART_MAX, checksum_spec, part_algorithm, part_checksum, to_part_number, upload_sse,
 };
 use crate::object::lock::check_new_lock;
+use crate::object::quota::estimate_charge;
 use crate::object::{
     ReadStarter, check_preconditions, foreign, new_metadata, preconditions, store_versioning,
     with_version,
 };
-use crate::quota::WriteSize;
+use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, with_status};
 use crate::request::S3Request;
 use crate::request::authorization::authorize_copied_tags;
@@ -243,6 +244,7 @@ pub(crate) async fn object(
     let mut sse_mode =
         sse::for_new_object(handler, (&bucket, &op.key), req, &mut body.metadata).await?;
     let extent = (0, source.range.len());
+    let charge = estimate_charge(&op.key, extent.1, &body.metadata);
     let mut body = EncryptingBody::new(
         handler,
         (object_ref, sse_mode.as_mut()),
@@ -259,7 +261,7 @@ pub(crate) async fn object(
         context: Some(req.event_context()),
     };
     let reservation = handler
-        .reserve_quota((&bucket, &op.key), req, WriteSize::Object(extent.1))
+        .reserve_quota((&bucket, &op.key), req, WriteCharge::Version(charge))
         .await?;
     check_preconditions(handler, object_ref, &put.preconditions).await?;
     let reservation = reservation.start_write(req.body_complete());
@@ -326,7 +328,7 @@ pub(crate) async fn part(
         false,
     )?;
     let reservation = handler
-        .reserve_quota((&bucket_state, &op.key), req, WriteSize::Part(extent.1))
+        .reserve_part_quota((&bucket_state, &op.key), req, extent.1)
         .await?
         .start_write(req.body_complete());
     let put = PutPartParams {

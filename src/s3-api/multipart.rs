@@ -20,11 +20,12 @@ use crate::error::map_store_error;
 use crate::expiration::{expiration_of, with_abort_date, with_expiration};
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum, to_stored_kind};
-use crate::object::lock::check_new_lock;
+use crate::object::lock::{check_max_retention, check_new_lock};
+use crate::object::quota::estimate_charge;
 use crate::object::{
     check_preconditions, foreign, new_metadata, preconditions, store_versioning, with_version,
 };
-use crate::quota::WriteSize;
+use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, with_status};
 use crate::request::authorization::look_up;
 use crate::request::{ReauthorizedBody, S3Request};
@@ -103,16 +104,17 @@ pub(crate) async fn create(
         }
     }
     check_preconditions(handler, object, &expected).await?;
+    let charge = WriteCharge::Upload(estimate_charge(&op.key, 0, &metadata));
+    let reservation = handler
+        .reserve_quota((&bucket, &op.key), req, charge)
+        .await?;
     let new = NewUpload {
         metadata,
         class,
         now: req.now,
     };
-    let created = handler
-        .store
-        .multipart()
-        .create(bucket.id(), &op.key, &new)
-        .await;
+    let created = handler.store.multipart().create(bucket.id(), &op.key, &new);
+    let created = reservation.commit(created).await;
     let id = created.map_err(|error| map_store_error(&error))?;
     // A concurrent re-wrap may have missed this upload, and an upload's envelope cannot be
     // replaced.
@@ -219,7 +221,7 @@ pub(crate) async fn upload_part(
         verify_md5,
     )?;
     let reservation = handler
-        .reserve_quota((&bucket_state, &op.key), req, WriteSize::Part(extent.1))
+        .reserve_part_quota((&bucket_state, &op.key), req, extent.1)
         .await?
         .start_write(req.body_complete());
     let put = PutPartParams {
@@ -337,6 +339,8 @@ pub(crate) async fn complete(
         };
         let (upload, mut parts) = found;
         presented.check(&upload.metadata)?;
+        let origin = upload.metadata.foreign_upload.map(|(_, origin)| origin);
+        check_max_retention(&bucket, upload.metadata.lock, origin, &req)?;
         sse_mode = sse_for_completion(handler, object, &req, &upload, &mut requested).await?;
         let sse_mode = sse_mode.as_ref();
         sse::decrypt_part_digests(handler, object, sse_mode, extents(&mut parts))?;

@@ -5,7 +5,7 @@ pub(crate) mod force_delete;
 pub(crate) mod foreign;
 pub(crate) mod form;
 pub(crate) mod lock;
-mod quota;
+pub(crate) mod quota;
 pub(crate) mod tagging;
 
 use auth::Action;
@@ -34,7 +34,8 @@ use crate::events::publish_read;
 use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::S3Handler;
 use crate::metadata::from_stored_checksum;
-use crate::quota::WriteSize;
+use crate::object::quota::estimate_charge;
+use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, status_of, with_status};
 use crate::request::body::RequestBody;
 use crate::request::{ReauthorizedBody, S3Request};
@@ -166,6 +167,7 @@ pub(crate) async fn write(
     };
     let (check_early, verify_md5) = (body.should_reject_early(), body.has_md5());
     let extent = (0, body.size());
+    let charge = estimate_charge(&op.key, extent.1, &body.metadata);
     let body = ReauthorizedBody { handler, req, body };
     let mut body = EncryptingBody::new(
         handler,
@@ -183,7 +185,7 @@ pub(crate) async fn write(
         context: Some(req.event_context()),
     };
     let reservation = handler
-        .reserve_quota((&bucket, &op.key), req, WriteSize::Object(extent.1))
+        .reserve_quota((&bucket, &op.key), req, WriteCharge::Version(charge))
         .await?;
     if check_early {
         check_preconditions(handler, object_ref, &put.preconditions).await?;
@@ -237,11 +239,26 @@ struct ReadPlan {
     checksums: Vec<(ObjectChecksum, ChecksumType)>,
     /// The value of `x-amz-expiration`.
     expiration: Option<String>,
+    /// The value of `x-amz-replication-status`.
+    replication: Option<&'static str>,
 }
 
 /// Looks up a version and decrypts its ETag. Also returns whether the bucket has ever been
 /// versioned. A delete marker fails with [`delete_marker_error`].
 pub(crate) async fn find(
+    handler: &S3Handler,
+    req: &S3Request,
+    target @ (bucket, key, _): (&BucketName, &ObjectKey, Option<VersionId>),
+    method: &'static str,
+) -> Result<(StoredVersion, bool), S3Error> {
+    let (mut found, versioned) = find_stored(handler, req, target, method).await?;
+    let object_ref = (req.bucket(bucket)?.id(), key.as_str());
+    found.header.etag = sse::decrypt_etag(handler, object_ref, found.header.etag);
+    Ok((found, versioned))
+}
+
+/// Like [`find`], but leaves the ETag as it is stored.
+async fn find_stored(
     handler: &S3Handler,
     req: &S3Request,
     (bucket, key, version): (&BucketName, &ObjectKey, Option<VersionId>),
@@ -250,10 +267,8 @@ pub(crate) async fn find(
     let bucket = req.bucket(bucket)?;
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     match handler.store.find(bucket.id(), key, version).await {
-        Ok(mut found) => {
+        Ok(found) => {
             req.recheck_tags(version, &found)?;
-            let object_ref = (bucket.id(), key.as_str());
-            found.header.etag = sse::decrypt_etag(handler, object_ref, found.header.etag);
             Ok((found, versioned))
         }
         Err(store::Error::DeleteMarker {
@@ -328,7 +343,12 @@ async fn plan_read(
 ) -> Result<ReadPlan, S3Error> {
     check_overrides(op, req)?;
     let target = (&op.bucket, &op.key, op.version);
-    let (mut found, versioned) = find(handler, req, target, method).await?;
+    let (mut found, versioned) = find_stored(handler, req, target, method).await?;
+    let bucket = req.state.buckets.get(op.bucket.as_str());
+    // The receipt of a null version covers its stored ETag.
+    let replication = status_of(bucket, &op.key, &found);
+    let object_ref = (bucket.ok_or(ErrorCode::NoSuchBucket)?.id(), op.key.as_str());
+    found.header.etag = sse::decrypt_etag(handler, object_ref, found.header.etag);
     let sse_mode = load_sse(handler, req, (&op.bucket, &op.key), &mut found.metadata).await?;
     let etag = found.header.etag.to_string();
     let checked = op.conditions.check(&etag, found.header.modified);
@@ -359,7 +379,6 @@ async fn plan_read(
         false => Vec::new(),
     };
     // A version that is requested by ID may be noncurrent, and then expires by other rules.
-    let bucket = req.state.buckets.get(op.bucket.as_str());
     let (tags, modified) = (&found.metadata.tags, found.header.modified);
     let expiration = bucket
         .filter(|_| op.version.is_none())
@@ -377,6 +396,7 @@ async fn plan_read(
     );
     Ok(ReadPlan {
         expiration,
+        replication,
         checksums,
         found,
         range,
@@ -500,8 +520,10 @@ fn add_object_headers(
     let target = (&op.bucket, &op.key, op.version);
     response = lock::add_headers(response, req, target, &plan.found);
     response = with_expiration(response, plan.expiration.clone());
-    let bucket = req.state.buckets.get(op.bucket.as_str());
-    response = with_status(response, status_of(bucket, &op.key, &plan.found));
+    response = with_status(response, plan.replication);
+    if header.foreign.is_some() && !header.is_replica() {
+        response = response.with_header_str("x-sarsen-origin", "import");
+    }
     if !metadata.tags.is_empty() {
         response =
             response.with_header_str("x-amz-tagging-count", &metadata.tags.len().to_string());
@@ -633,8 +655,7 @@ async fn delete_one(
         bypass_governance: lock::may_bypass_governance(handler, req, (name, key, version)).await?,
         context: Some(req.event_context()),
     };
-    let deleted = handler.store.delete(bucket.id(), key, &delete).await;
-    deleted.map_err(|error| map_store_error(&error))
+    handler.delete_within_quota((&bucket, key), delete).await
 }
 
 pub(crate) async fn delete(

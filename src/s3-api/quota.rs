@@ -8,7 +8,7 @@ use cluster_state::Bucket;
 use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
 use tokio::time::Instant;
-use types::BucketId;
+use types::{BucketId, QuotaCharge};
 
 /// Writes are summed per interval of this length, to bound memory while usage is not updated,
 /// for example because an erasure set is offline.
@@ -21,8 +21,8 @@ pub type UsageSource = Box<dyn Fn(BucketId) -> ScannedUsage + Send + Sync>;
 pub struct ScannedUsage {
     /// Bytes of all object versions.
     pub version_bytes: u64,
-    /// Bytes in the parts of open multipart uploads.
-    pub part_bytes: u64,
+    /// Everything that counts against the quota.
+    pub charged: QuotaCharge,
     /// Writes until this time are included. `None` if the usage is from an earlier run.
     pub until: Option<Instant>,
 }
@@ -35,29 +35,31 @@ pub struct Quotas {
 
 #[derive(Default)]
 struct UnscannedUsage {
-    /// Bytes reserved by writes in progress.
-    in_flight: u64,
-    /// Bytes written since the last scan, by the end of their interval.
-    written: BTreeMap<Instant, u64>,
+    /// Reserved by writes in progress.
+    in_flight: QuotaCharge,
+    /// Written since the last scan, by the end of their interval.
+    written: BTreeMap<Instant, QuotaCharge>,
 }
 
 /// Quota reserved for one write. Dropping it frees the quota, unless the write may have committed.
 pub(crate) struct QuotaReservation<'a> {
     quotas: &'a Quotas,
     /// `None` where a bucket has no quota.
-    reserved: Option<(BucketId, u64)>,
-    /// The bytes that the write frees when it commits.
-    freed: u64,
+    reserved: Option<(BucketId, QuotaCharge)>,
+    /// What the write frees when it commits.
+    freed: QuotaCharge,
+    /// Whether a write without a body has started.
+    is_committing: bool,
     body_complete: Option<&'a AtomicBool>,
 }
 
-/// The size of a write, in bytes.
+/// What a write adds to a bucket.
 #[derive(Clone, Copy)]
-pub(crate) enum WriteSize {
-    /// An object, which frees the version that it replaces.
-    Object(u64),
-    /// A part, which frees nothing until its upload is completed.
-    Part(u64),
+pub(crate) enum WriteCharge {
+    /// A version, which frees the one that it replaces.
+    Version(QuotaCharge),
+    /// An upload or one of its parts, which frees nothing until the upload is completed.
+    Upload(QuotaCharge),
 }
 
 impl Quotas {
@@ -69,10 +71,10 @@ impl Quotas {
         }
     }
 
-    /// Reserves quota for an object or part. Takes no lock if the bucket has no quota.
+    /// Reserves quota for a write. Takes no lock if the bucket has no quota.
     ///
-    /// The `replaced` bytes do not count against this write. They still count against others,
-    /// because a client could delete them and reuse their quota while this write is in progress.
+    /// The `replaced` version does not count against this write. It still counts against others,
+    /// because a client could delete it and reuse its quota while this write is in progress.
     ///
     /// # Errors
     ///
@@ -80,37 +82,48 @@ impl Quotas {
     pub(crate) fn reserve(
         &self,
         bucket: &Bucket,
-        write: WriteSize,
-        replaced: u64,
+        write: WriteCharge,
+        replaced: QuotaCharge,
     ) -> Result<QuotaReservation<'_>, S3Error> {
-        let Some(quota) = bucket.quota else {
+        if !bucket.has_quota() {
             return Ok(QuotaReservation {
                 quotas: self,
                 reserved: None,
-                freed: 0,
+                freed: QuotaCharge::default(),
+                is_committing: false,
                 body_complete: None,
             });
-        };
+        }
         let usage = (self.usage)(bucket.id());
-        let scanned = usage.version_bytes + usage.part_bytes;
         let mut unscanned = self.unscanned.lock();
         let unscanned = unscanned.entry(bucket.id()).or_default();
         if let Some(until) = usage.until {
             unscanned.written = unscanned.written.split_off(&until);
         }
-        let written: u64 = unscanned.written.values().sum();
-        let used = (scanned + written + unscanned.in_flight).saturating_sub(replaced);
-        let (size, freed) = match write {
-            WriteSize::Object(size) => (size, replaced),
-            WriteSize::Part(size) => (size, 0),
+        let stored = unscanned
+            .written
+            .values()
+            .fold(usage.charged, |sum, it| sum + *it);
+        let (charge, freed) = match write {
+            WriteCharge::Version(charge) => (charge, replaced),
+            WriteCharge::Upload(charge) => (charge, QuotaCharge::default()),
         };
-        if size > freed && size > quota.saturating_sub(used) {
-            return Err(ErrorCode::XMinioAdminBucketQuotaExceeded.into());
+        let total = (stored + unscanned.in_flight - replaced) + charge;
+        let growth = charge - freed;
+        let code = ErrorCode::XMinioAdminBucketQuotaExceeded;
+        if growth.bytes > 0 && bucket.quota.is_some_and(|max| total.bytes > max) {
+            return Err(code.into());
         }
-        unscanned.in_flight += size;
+        if growth.objects > 0 && bucket.object_quota.is_some_and(|max| total.objects > max) {
+            let message = "The bucket has reached its object limit. Remove versions, delete \
+                           markers or incomplete uploads, or raise the quota.";
+            return Err(S3Error::new(code, message));
+        }
+        unscanned.in_flight = unscanned.in_flight + charge;
         Ok(QuotaReservation {
             quotas: self,
-            reserved: Some((bucket.id(), size)),
+            reserved: Some((bucket.id(), charge)),
+            is_committing: false,
             freed,
             body_complete: None,
         })
@@ -137,21 +150,33 @@ impl<'a> QuotaReservation<'a> {
         self
     }
 
+    /// Runs a write that has no body. It counts as used unless it fails, even if it is cancelled.
+    pub(crate) async fn commit<T, E>(
+        mut self,
+        write: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
+        self.is_committing = true;
+        let result = write.await;
+        self.finish(result.is_ok());
+        result
+    }
+
     /// Ends the reservation, and counts it as usage if the write succeeded.
     pub(crate) fn finish(mut self, is_used: bool) {
         self.release(is_used);
     }
 
     fn release(&mut self, is_used: bool) {
-        if let Some((bucket, size)) = self.reserved.take() {
+        if let Some((bucket, charge)) = self.reserved.take() {
             let now = Instant::now();
             let mut unscanned = self.quotas.unscanned.lock();
             let unscanned = unscanned.entry(bucket).or_default();
-            unscanned.in_flight -= size;
+            unscanned.in_flight = unscanned.in_flight - charge;
             if is_used {
                 let current = unscanned.written.range(now..).next();
                 let end = current.map_or(now + INTERVAL, |(end, _)| *end);
-                *unscanned.written.entry(end).or_default() += size.saturating_sub(self.freed);
+                let written = unscanned.written.entry(end).or_default();
+                *written = *written + (charge - self.freed);
             }
         }
     }
@@ -160,8 +185,10 @@ impl<'a> QuotaReservation<'a> {
 impl Drop for QuotaReservation<'_> {
     fn drop(&mut self) {
         self.release(
-            self.body_complete
-                .is_some_and(|it| it.load(Ordering::Relaxed)),
+            self.is_committing
+                || self
+                    .body_complete
+                    .is_some_and(|it| it.load(Ordering::Relaxed)),
         );
     }
 }
@@ -172,11 +199,27 @@ mod tests {
     use std::sync::atomic::AtomicU64;
 
     use cluster_state::{Command, State};
+    use futures_util::FutureExt;
 
-    use super::WriteSize::{Object, Part};
     use super::*;
 
     const QUOTA: u64 = 100;
+    const NOTHING: QuotaCharge = QuotaCharge {
+        bytes: 0,
+        objects: 0,
+    };
+
+    fn version(bytes: u64) -> QuotaCharge {
+        QuotaCharge { bytes, objects: 1 }
+    }
+
+    fn object(bytes: u64) -> WriteCharge {
+        WriteCharge::Version(version(bytes))
+    }
+
+    fn part(bytes: u64) -> WriteCharge {
+        WriteCharge::Upload(QuotaCharge::from_bytes(bytes))
+    }
 
     fn bucket(quota: Option<u64>) -> Bucket {
         let mut state = State::default();
@@ -203,7 +246,7 @@ mod tests {
             let until = Some(started + Duration::from_secs(scan_secs.load(Ordering::Relaxed)));
             ScannedUsage {
                 version_bytes: count.load(Ordering::Relaxed),
-                part_bytes: 0,
+                charged: QuotaCharge::from_bytes(count.load(Ordering::Relaxed)),
                 until,
             }
         };
@@ -211,7 +254,7 @@ mod tests {
     }
 
     fn fits(quotas: &Quotas, bucket: &Bucket, size: u64) -> bool {
-        match quotas.reserve(bucket, Object(size), 0) {
+        match quotas.reserve(bucket, object(size), NOTHING) {
             Ok(_) => true,
             Err(error) => {
                 assert_eq!(error.code, ErrorCode::XMinioAdminBucketQuotaExceeded);
@@ -226,7 +269,7 @@ mod tests {
         let bucket = bucket(Some(QUOTA));
         assert!(fits(&quotas, &bucket, QUOTA), "the exact quota fits");
         assert!(!fits(&quotas, &bucket, QUOTA + 1));
-        let first = quotas.reserve(&bucket, Object(60), 0).unwrap();
+        let first = quotas.reserve(&bucket, object(60), NOTHING).unwrap();
         assert!(!fits(&quotas, &bucket, 41), "in-flight writes count");
         drop(first);
         assert!(
@@ -241,7 +284,10 @@ mod tests {
     fn recent_write_counts_until_scanned() {
         let (quotas, scanned, until) = quotas();
         let bucket = bucket(Some(QUOTA));
-        quotas.reserve(&bucket, Object(80), 0).unwrap().finish(true);
+        quotas
+            .reserve(&bucket, object(80), NOTHING)
+            .unwrap()
+            .finish(true);
         assert!(!fits(&quotas, &bucket, 21));
         scanned.store(80, Ordering::Relaxed);
         until.store(51, Ordering::Relaxed);
@@ -254,7 +300,7 @@ mod tests {
         let (bucket, body_complete) = (bucket(Some(QUOTA)), AtomicBool::new(false));
         let start = || {
             quotas
-                .reserve(&bucket, Object(60), 0)
+                .reserve(&bucket, object(60), NOTHING)
                 .unwrap()
                 .start_write(&body_complete)
         };
@@ -269,7 +315,7 @@ mod tests {
     fn scanned_parts_count_for_writes_but_not_again_for_their_completion() {
         let quotas = Quotas::new(Box::new(|_| ScannedUsage {
             version_bytes: 30,
-            part_bytes: 60,
+            charged: version(90),
             until: None,
         }));
         let bucket = bucket(Some(QUOTA));
@@ -282,14 +328,14 @@ mod tests {
     fn overwrite_is_charged_only_for_its_growth() {
         let ((quotas, scanned, _), bucket) = (quotas(), bucket(Some(QUOTA)));
         scanned.store(70, Ordering::Relaxed);
-        assert!(quotas.reserve(&bucket, Object(91), 60).is_err());
-        let overwrite = quotas.reserve(&bucket, Object(80), 60).unwrap();
+        assert!(quotas.reserve(&bucket, object(91), version(60)).is_err());
+        let overwrite = quotas.reserve(&bucket, object(80), version(60)).unwrap();
         assert!(!fits(&quotas, &bucket, 1), "both count until the commit");
         overwrite.finish(true);
         assert!(fits(&quotas, &bucket, 10) && !fits(&quotas, &bucket, 11));
         scanned.store(2 * QUOTA, Ordering::Relaxed);
-        assert!(quotas.reserve(&bucket, Object(80), 80).is_ok());
-        assert!(quotas.reserve(&bucket, Object(81), 80).is_err());
+        assert!(quotas.reserve(&bucket, object(80), version(80)).is_ok());
+        assert!(quotas.reserve(&bucket, object(81), version(80)).is_err());
     }
 
     #[test]
@@ -297,9 +343,40 @@ mod tests {
         let ((quotas, scanned, _), bucket) = (quotas(), bucket(Some(QUOTA)));
         scanned.store(70, Ordering::Relaxed);
         for _ in 0..2 {
-            quotas.reserve(&bucket, Part(45), 60).unwrap().finish(true);
+            quotas
+                .reserve(&bucket, part(45), version(60))
+                .unwrap()
+                .finish(true);
         }
-        assert!(quotas.reserve(&bucket, Part(1), 60).is_err());
+        assert!(quotas.reserve(&bucket, part(1), version(60)).is_err());
+    }
+
+    #[test]
+    fn object_limit_rejects_only_writes_that_add_an_object() {
+        let (quotas, ..) = quotas();
+        let mut bucket = bucket(None);
+        bucket.object_quota = Some(2);
+        quotas
+            .reserve(&bucket, object(1), NOTHING)
+            .unwrap()
+            .finish(true);
+        let _in_flight = quotas.reserve(&bucket, object(1), NOTHING).unwrap();
+        assert!(!fits(&quotas, &bucket, 1));
+        bucket.object_quota = Some(1);
+        assert!(quotas.reserve(&bucket, object(9), version(1)).is_ok());
+        assert!(quotas.reserve(&bucket, part(9), NOTHING).is_ok());
+    }
+
+    #[test]
+    fn write_without_body_counts_if_cancelled_but_not_if_failed() {
+        let (quotas, ..) = quotas();
+        let bucket = bucket(Some(QUOTA));
+        let reserve = || quotas.reserve(&bucket, object(60), NOTHING).unwrap();
+        reserve().commit(async { Err::<(), ()>(()) }).now_or_never();
+        reserve()
+            .commit(std::future::pending::<Result<(), ()>>())
+            .now_or_never();
+        assert!(fits(&quotas, &bucket, 40) && !fits(&quotas, &bucket, 41));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use server_telemetry::metrics::{BucketMetrics, Usage};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use types::{BucketId, BucketUsage, NodeId, Timestamp};
+use types::{BucketId, BucketUsage, NodeId, QuotaCharge, Timestamp};
 
 use crate::node_admin_client::NodeAdminClient;
 
@@ -48,6 +48,9 @@ pub struct UsageSnapshot {
     /// By bucket ID: bytes in the parts of open uploads.
     #[serde(default)]
     parts: BTreeMap<u64, u64>,
+    /// By bucket ID: overhead bytes and charged objects, as in [`UsageCounters`].
+    #[serde(default)]
+    charges: Shared<BTreeMap<u64, [u64; 2]>>,
     /// By pool: the lowest parity of any object version.
     #[serde(default)]
     pub(crate) lowest_parity: BTreeMap<u32, u32>,
@@ -75,7 +78,11 @@ impl UsageSnapshot {
         );
         for (&id, &[objects, versions, delete_markers, bytes]) in self.buckets.range(ids) {
             let distribution = self.distribution(id);
+            let [overhead_bytes, charged_objects] =
+                self.charges.get(&id).copied().unwrap_or_default();
             let totals = BucketTotals {
+                overhead_bytes,
+                charged_objects,
                 size_counts: distribution.sizes.into(),
                 version_counts: distribution.versions.into(),
                 objects,
@@ -136,6 +143,11 @@ impl UsageSnapshot {
             .iter()
             .map(|(id, it)| (*id, drives::to_counters(it).distribution));
         let distributions: BTreeMap<_, _> = distributions.collect();
+        let charges: BTreeMap<_, _> = all
+            .buckets
+            .iter()
+            .map(|(id, it)| (*id, [it.overhead_bytes, it.charged_objects]))
+            .collect();
         let to_array = |it: BucketTotals| [it.objects, it.versions, it.delete_markers, it.bytes];
         let buckets = all.buckets.into_iter().map(|(id, it)| (id, to_array(it)));
         Some(Self {
@@ -144,6 +156,7 @@ impl UsageSnapshot {
             buckets: buckets.collect::<BTreeMap<_, _>>().into(),
             distributions: distributions.into(),
             parts: all.parts,
+            charges: charges.into(),
             lowest_parity: all.lowest_parity,
         })
     }
@@ -160,12 +173,16 @@ impl UsageSnapshot {
         let buckets = totals.iter().map(|(id, it)| (*id, to_array(it)));
         let distributions = totals.iter().map(|(id, it)| (*id, it.distribution));
         let parts = totals.iter().map(|(id, it)| (*id, it.part_bytes));
+        let charges = totals
+            .iter()
+            .map(|(id, it)| (*id, [it.overhead_bytes, it.charged_objects]));
         let mut next = Self {
             counted_ms: self.counted_ms,
             until: self.until,
             buckets: buckets.collect::<BTreeMap<_, _>>().into(),
             distributions: distributions.collect::<BTreeMap<_, _>>().into(),
             parts: parts.filter(|(_, bytes)| *bytes > 0).collect(),
+            charges: charges.collect::<BTreeMap<_, _>>().into(),
             lowest_parity: self.lowest_parity.clone(),
         };
         if next != *self || self.counted_ms == 0 {
@@ -178,8 +195,14 @@ impl UsageSnapshot {
         self.until > other.until || other.counted_ms == 0
     }
 
-    fn part_bytes(&self, bucket: u64) -> u64 {
-        self.parts.get(&bucket).copied().unwrap_or(0)
+    fn charged(&self, bucket: u64) -> QuotaCharge {
+        let data = self.buckets.get(&bucket).map_or(0, |[.., bytes]| *bytes);
+        let parts = self.parts.get(&bucket).copied().unwrap_or(0);
+        let [overhead, objects] = self.charges.get(&bucket).copied().unwrap_or_default();
+        QuotaCharge {
+            bytes: data.saturating_add(parts).saturating_add(overhead),
+            objects,
+        }
     }
 
     fn distribution(&self, bucket: u64) -> ObjectDistribution {
@@ -191,7 +214,7 @@ impl UsageSnapshot {
         let totals = self.buckets.get(&bucket.as_u64());
         ScannedUsage {
             version_bytes: totals.map_or(0, |[.., bytes]| *bytes),
-            part_bytes: self.part_bytes(bucket.as_u64()),
+            charged: self.charged(bucket.as_u64()),
             until: self.until,
         }
     }
@@ -209,6 +232,7 @@ impl UsageSnapshot {
             usage: totals.get(&bucket.id()).copied().unwrap_or_default(),
             distribution: self.distribution(bucket.id().as_u64()),
             quota: bucket.quota,
+            object_quota: bucket.object_quota,
         });
         (self.counted_ms > 0).then(|| Usage {
             age: Duration::from_millis(now.as_millis().saturating_sub(self.counted_ms)),
@@ -221,6 +245,7 @@ impl UsageSnapshot {
         let bucket = |(id, totals): (&u64, &[u64; 4])| {
             let [objects, versions, delete_markers, bytes] = *totals;
             let usage = BucketUsage {
+                charged: self.charged(*id),
                 objects,
                 versions,
                 delete_markers,
@@ -279,6 +304,8 @@ mod tests {
             versions: u64::MAX,
             delete_markers: u64::MAX,
             uploads: u64::MAX,
+            overhead_bytes: u64::MAX,
+            charged_objects: u64::MAX,
             distribution,
         };
         let totals = (0..3 * PAGE_LEN as u64).map(|id| (u64::MAX - id, counters));

@@ -46,5 +46,5 @@ pub use record::{DataLocation, Etag, RecordHeader, RecordKind, StorageClass};
 pub use request::RequestId;
 pub use sequence::{BucketId, Epoch, SequenceNumber, Slot, VersionId};
 pub use time::{NanoTimestamp, Timestamp, parse_duration};
-pub use usage::BucketUsage;
+pub use usage::{BucketUsage, QuotaCharge};
 pub use write_set::WriteSet;

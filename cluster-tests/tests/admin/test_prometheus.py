@@ -89,7 +89,7 @@ def test_every_query_has_data_and_a_stopped_node_raises_alerts(tmp_path):
             with_console(node).variables = {"SARSEN_AUDIT_FILE": str(node.home / "audit.log"), **target}
         node, *_, stopped = lab.start().nodes
         mc, bucket, console = client(node), node.bucket(), Gateway(node).sign_in()
-        mc("quota", "set", f"{ALIAS}/{bucket}", "--size", "100GiB")
+        mc("quota", "set", f"{ALIAS}/{bucket}", "--size", "100GiB", "--objects", "1000000")
         add_rule(node, versioned_bucket(node, node.s3), site, versioned_bucket(site, site.client()))
         (tmp_path / "token").write_text(mc.records("admin", "prometheus", "generate", ALIAS)[0]["bearerToken"])
         node.s3.put_object(Bucket=bucket, Key="k", Body=bytes(MIB))

@@ -18,6 +18,7 @@ def test_general_settings_take_effect(server, console):
     console.click("Enable versioning")
     console.submit("Enable")
     console.fill("Size limit", "1")
+    console.fill("Object limit", "500")
     console.field("Unit").select_option(label="MiB")
     console.field("Encryption").select_option("aws:kms")
     console.fill("Master key", "sarsen-default")
@@ -29,6 +30,7 @@ def test_general_settings_take_effect(server, console):
         console.expect_text(f"{setting} saved")
     console.page.reload()
     expect(console.field("Size limit")).to_have_value("1")
+    expect(console.field("Object limit")).to_have_value("500")
     expect(console.field("Encryption")).to_have_value("aws:kms")
     console.audit("bucket-general")
 

@@ -57,7 +57,7 @@ def test_standby_follows_data_settings_and_users_until_it_is_promoted(pair):
         "pipe a/plain/sse",
         "rm a/plain/sse",
         "pipe a/plain/added",
-        "quota set a/plain --size 1",
+        "quota set a/plain --size 1 --objects 1",
         "anonymous set none a/empty",
     ):
         sites(*command.split(), stdin=b"data")
@@ -66,6 +66,7 @@ def test_standby_follows_data_settings_and_users_until_it_is_promoted(pair):
     assert_same(inventory(standby), inventory(primary))
     assert_error("InvalidAccessKeyId", read_as, standby, "bob")
     assert_equal(standby.raw_request("GET", "/empty")[0], 403)
+    assert "and 1 object." in sites("quota", "info", "b/plain")
     assert "Differences: 0" in sites("replicate", "verify", "--verify-bytes", "a")
 
     sites("standby", "promote", "b")

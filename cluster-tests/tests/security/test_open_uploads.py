@@ -1,4 +1,4 @@
-"""Open multipart uploads count against quotas, and their IDs cannot be guessed."""
+"""Open multipart uploads count against quotas, with 1 KiB each and their parts, and their IDs cannot be guessed."""
 
 import pytest
 from botocore.exceptions import ClientError
@@ -37,7 +37,7 @@ def test_parts_count_against_the_quota_once(server):
     s3.upload_part_copy(**part, PartNumber=1, CopySource=f"{source}/k")
     assert_error(QUOTA_EXCEEDED, s3.upload_part_copy, **part, PartNumber=2, CopySource=f"{source}/k")
     complete_upload(s3, bucket, "first", first, parts)
-    wait_until("the completed object counts instead of its parts", lambda: has_exactly_free(s3, bucket, 10 * KIB), 60)
+    wait_until("the completed object counts instead of its parts", lambda: has_exactly_free(s3, bucket, 9 * KIB), 60)
 
 
 def test_parts_count_after_a_restart_and_until_they_are_aborted():
@@ -49,9 +49,9 @@ def test_parts_count_after_a_restart_and_until_they_are_aborted():
             upload_parts(s3, bucket, key, upload, {1: bytes(10 * KIB), 2: bytes(20 * KIB)})
         server.kill()
         s3 = server.start().client()
-        wait_until("the scan finds the parts", lambda: has_exactly_free(s3, bucket, 40 * KIB), 60)
+        wait_until("the scan finds the parts", lambda: has_exactly_free(s3, bucket, 38 * KIB), 60)
         s3.abort_multipart_upload(Bucket=bucket, Key="aborted", UploadId=uploads["aborted"])
-        wait_until("the aborted parts no longer count", lambda: has_exactly_free(s3, bucket, 70 * KIB), 60)
+        wait_until("the aborted parts no longer count", lambda: has_exactly_free(s3, bucket, 69 * KIB), 60)
 
 
 @pytest.mark.slow
@@ -62,7 +62,7 @@ def test_parts_count_on_every_node_and_any_node_accepts_the_id(lab):
     parts = upload_parts(last.s3, bucket, "k", upload, {1: bytes(60 * KIB)})
     admin(first).bucket_quota_set(bucket, 100 * KIB)
     wait_until(
-        "all nodes count the part", lambda: all(has_exactly_free(node.s3, bucket, 40 * KIB) for node in lab.nodes), 60
+        "all nodes count the part", lambda: all(has_exactly_free(node.s3, bucket, 39 * KIB) for node in lab.nodes), 60
     )
     complete_upload(first.s3, bucket, "k", upload, parts)
 

@@ -1,15 +1,15 @@
 //! Handlers for bucket quotas.
 
-use admin_types::buckets::BucketQuota;
-use cluster_state::Command;
+use admin_types::buckets::{BucketQuota, QuotaUsage};
+use cluster_state::{BucketSetting, Command, FormatLevel};
 use s3_types::{ErrorCode, S3Error};
 
 use crate::context::AdminContext;
 use crate::request::from_json;
 use crate::response::{AdminResponse, empty_response, json_response};
 
-/// Parses a quota into bytes. `None` removes the quota.
-pub(crate) fn parse(document: &[u8]) -> Result<Option<u64>, S3Error> {
+/// Parses a quota, and rejects the kinds that are not supported.
+pub(crate) fn parse(document: &[u8]) -> Result<BucketQuota, S3Error> {
     let request: BucketQuota = from_json(document)?;
     let reject = |reason| Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason));
     if !matches!(request.kind.as_str(), "" | "hard") {
@@ -18,14 +18,37 @@ pub(crate) fn parse(document: &[u8]) -> Result<Option<u64>, S3Error> {
     if request.rate > 0 || request.requests > 0 {
         return reject("Only size quotas are supported, not bandwidth or request limits.");
     }
-    Ok(request.size_limit())
+    Ok(request)
 }
 
-pub(crate) fn info(bucket: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let bucket = ctx.state.buckets.get(bucket);
-    json_response(&BucketQuota::new(
-        bucket.ok_or(ErrorCode::NoSuchBucket)?.quota,
-    ))
+/// Returns the command that sets a quota in a cluster with this format level.
+pub(crate) fn to_command(name: String, quota: &BucketQuota, level: FormatLevel) -> Command {
+    let bytes = quota.size_limit();
+    let objects = quota.object_limit();
+    // Below that level, there is no object limit to remove.
+    if quota.objects.is_none() || (objects.is_none() && level < FormatLevel::TENANTS) {
+        return Command::SetBucketQuota { name, quota: bytes };
+    }
+    let setting = BucketSetting::Quota { bytes, objects };
+    Command::SetBucketSetting { name, setting }
+}
+
+/// Returns a quota. Its usage is optional, because the cost grows with the number of buckets.
+pub(crate) async fn info(
+    name: &str,
+    with_usage: bool,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let bucket = ctx.state.buckets.get(name).ok_or(ErrorCode::NoSuchBucket)?;
+    let mut quota = BucketQuota::new(bucket.quota);
+    quota.objects = Some(bucket.object_quota.unwrap_or(0));
+    if with_usage && let Some(snapshot) = ctx.deployment.usage().await {
+        quota.used = snapshot.buckets.get(&bucket.id()).map(|usage| QuotaUsage {
+            size: usage.charged.bytes,
+            objects: usage.charged.objects,
+        });
+    }
+    json_response(&quota)
 }
 
 pub(crate) async fn set(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
@@ -36,10 +59,7 @@ pub(crate) async fn set(name: String, ctx: &AdminContext) -> Result<AdminRespons
         .get(&name)
         .ok_or(ErrorCode::NoSuchBucket)?
         .id();
-    let command = Command::SetBucketQuota {
-        name: name.clone(),
-        quota,
-    };
+    let command = to_command(name.clone(), &quota, ctx.state.format_level);
     ctx.propose(command.for_bucket(&name, id)).await?;
     Ok(empty_response())
 }
@@ -49,7 +69,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_an_object_limit_needs_the_new_format_level() {
+        for (text, level, keeps_object_limit) in [
+            (r#"{"size":5}"#, FormatLevel::TENANTS, true),
+            (r#"{"size":5,"objects":0}"#, FormatLevel::STANDBY, true),
+            (r#"{"size":5,"objects":0}"#, FormatLevel::TENANTS, false),
+            (r#"{"objects":1}"#, FormatLevel::STANDBY, false),
+        ] {
+            let command = to_command("abc".to_owned(), &parse(text.as_bytes()).unwrap(), level);
+            assert_eq!(
+                matches!(command, Command::SetBucketQuota { .. }),
+                keeps_object_limit,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
     fn parses_old_and_new_quota_formats() {
+        let parse = |text: &[u8]| parse(text).map(|quota| quota.size_limit());
         for (text, bytes) in [
             (r#"{"quota":5,"quotatype":"hard"}"#, Some(5)),
             (

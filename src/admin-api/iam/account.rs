@@ -63,7 +63,7 @@ fn account_bucket(
         details: BucketDetails {
             versioning: bucket.versioning == Versioning::Enabled,
             versioning_suspended: bucket.versioning == Versioning::Suspended,
-            quota: bucket.quota.map(|bytes| BucketQuota::new(Some(bytes))),
+            quota: BucketQuota::from_limits(bucket.quota, bucket.object_quota),
         },
         size: usage.map(|usage| usage.bytes),
         objects: usage.map(|usage| usage.objects),

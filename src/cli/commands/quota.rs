@@ -1,4 +1,4 @@
-//! `quota` and the legacy `admin bucket quota`: manage bucket size limits.
+//! `quota` and the legacy `admin bucket quota`: manage the size and object limits of buckets.
 
 use admin_types::buckets::BucketQuota;
 use clap::{Args, Subcommand};
@@ -14,15 +14,18 @@ use crate::session::Session;
 /// Subcommands of `quota`.
 #[derive(Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Set a bucket's hard quota.
+    /// Set a bucket's hard quota. A limit that is omitted stays, and 0 removes it.
     Set {
         /// ALIAS/BUCKET.
         path: String,
         /// Maximum bucket size, such as 10GiB.
-        #[arg(long, value_name = "SIZE", value_parser = parse_size)]
-        size: u64,
+        #[arg(long, value_name = "SIZE", value_parser = parse_size, required_unless_present = "objects")]
+        size: Option<u64>,
+        /// Maximum number of versions, delete markers and open uploads.
+        #[arg(long, value_name = "COUNT")]
+        objects: Option<u64>,
     },
-    /// Show a bucket's quota.
+    /// Show a bucket's quota and how much of it is used.
     Info {
         /// ALIAS/BUCKET.
         path: String,
@@ -36,37 +39,77 @@ pub(crate) enum QuotaCommand {
 
 impl QuotaCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (path, op, requested) = match self {
-            Self::Set { path, size } => (path, "set", Some(size)),
-            Self::Info { path } => (path, "info", None),
-            Self::Clear { path } => (path, "clear", Some(0)),
+        let (path, op, size, objects) = match self {
+            Self::Set {
+                path,
+                size,
+                objects,
+            } => (path, "set", size, objects),
+            Self::Info { path } => (path, "info", None, None),
+            Self::Clear { path } => (path, "clear", Some(0), Some(0)),
         };
         let (client, target) = session.resolve_bucket(&path)?;
         let request = |method, route| {
             AdminRequest::new(&client, method, route).query("bucket", &target.bucket)
         };
-        let quota = match requested {
-            Some(bytes) => {
-                let document = BucketQuota::new((bytes > 0).then_some(bytes));
-                let set = request(Method::PUT, "set-bucket-quota").json(&document);
-                set.send().await?;
-                bytes
+        let get = || request(Method::GET, "get-bucket-quota");
+        let quota: BucketQuota = if op == "info" {
+            get().query("usage", "true").read_json().await?
+        } else {
+            let mut size = size;
+            if op == "set" && objects.is_some() {
+                let current: BucketQuota = get().read_json().await?;
+                if current.objects.is_none() {
+                    let message = "the server does not support object limits; omit --objects";
+                    return Err(Error::Usage(message.to_owned()));
+                }
+                size = size.or(current.size_limit());
             }
-            None => {
-                let response: BucketQuota =
-                    request(Method::GET, "get-bucket-quota").read_json().await?;
-                response.size_limit().unwrap_or(0)
-            }
+            let quota = BucketQuota {
+                objects,
+                ..BucketQuota::new(size.filter(|bytes| *bytes > 0))
+            };
+            request(Method::PUT, "set-bucket-quota")
+                .json(&quota)
+                .send()
+                .await?;
+            quota
         };
-        let record = json!({ "op": op, "bucket": target.bucket, "quota": quota, "type": "hard" });
-        session.output.print(
-            record,
-            match quota {
-                0 => format!("`{path}` has no quota."),
-                quota => format!("`{path}` has a quota of {}.", format_size(quota)),
-            },
-        )
+        let record = json!({
+            "op": op,
+            "bucket": target.bucket,
+            "quota": quota.size_limit().unwrap_or(0),
+            "type": "hard",
+            "objects": quota.objects,
+            "used": quota.used,
+        });
+        session.output.print(record, describe(&path, &quota))
     }
+}
+
+fn describe(path: &str, quota: &BucketQuota) -> String {
+    let limits = match (quota.size_limit().map(format_size), quota.object_limit()) {
+        (None, None) if quota.objects.is_none() => return format!("`{path}` has no size limit."),
+        (None, None) => return format!("`{path}` has no quota."),
+        (Some(size), None) => size,
+        (None, Some(objects)) => format_objects(objects),
+        (Some(size), Some(objects)) => format!("{size} and {}", format_objects(objects)),
+    };
+    let used = quota.used.filter(|used| used.size > 0).map(|used| {
+        format!(
+            " Used: {} and {}.",
+            format_size(used.size),
+            format_objects(used.objects)
+        )
+    });
+    format!(
+        "`{path}` has a quota of {limits}.{}",
+        used.unwrap_or_default()
+    )
+}
+
+fn format_objects(count: u64) -> String {
+    format!("{count} {}", if count == 1 { "object" } else { "objects" })
 }
 
 /// Subcommands of the legacy `admin bucket`.
@@ -93,7 +136,11 @@ impl LegacyBucketCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let Self::Quota(LegacyQuotaArgs { path, hard, clear }) = self;
         let command = match hard {
-            Some(size) => QuotaCommand::Set { path, size },
+            Some(size) => QuotaCommand::Set {
+                path,
+                size: Some(size),
+                objects: None,
+            },
             None if clear => QuotaCommand::Clear { path },
             None => QuotaCommand::Info { path },
         };

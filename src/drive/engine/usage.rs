@@ -32,6 +32,9 @@ use crate::usage::DriveUsage;
 
 /// The stamp has the key of the counters of the reserved bucket ID 0.
 const STAMP_BUCKET: u64 = 0;
+/// The last byte of the stamp. Increase it when the counters change their meaning, so that a drive
+/// is counted again after an update or a rollback.
+const COUNTERS_VERSION: u8 = 2;
 /// How many records a read may visit to include the changes that are not flushed yet. Beyond that,
 /// it returns the counters of the last flush, which is at most a few seconds old.
 const MAX_UNFLUSHED_COST: usize = 16 << 10;
@@ -349,5 +352,10 @@ fn runs_of(tree: &Tree) -> Tree {
 
 fn encode_stamp(replay: LogPosition, accuracy: Accuracy) -> Vec<u8> {
     let position = [replay.next_batch, replay.prev_crc].map(u64::to_le_bytes);
-    [&[keys::STAMP_TAG, accuracy as u8], position.as_flattened()].concat()
+    [
+        &[keys::STAMP_TAG, accuracy as u8],
+        position.as_flattened(),
+        &[COUNTERS_VERSION],
+    ]
+    .concat()
 }

@@ -159,8 +159,8 @@ impl BucketSetting {
             }
             Self::Quota => {
                 let quota: BucketQuota = serde_json::from_slice(body).unwrap_or_default();
-                let size = quota.size_limit();
-                return Ok(size.map(|_| Entry::new(json!(BucketQuota::new(size)).to_string())));
+                let quota = BucketQuota::from_limits(quota.size_limit(), quota.object_limit());
+                return Ok(quota.map(|it| Entry::new(json!(it).to_string())));
             }
             Self::Notification => return parse_notification(body, arns),
             Self::Lifecycle => s3_types::lifecycle_configuration(&s3_types::parse_lifecycle(body)?),
@@ -275,12 +275,11 @@ async fn write(
         }
     };
     if kind == BucketSetting::Quota {
+        let mut quota: BucketQuota = serde_json::from_str(&document).unwrap_or_default();
+        // Without the field, the bucket would keep its object limit.
+        quota.objects.get_or_insert(0);
         let request = AdminRequest::new(client, Method::PUT, "set-bucket-quota");
-        return request
-            .query("bucket", bucket)
-            .raw_body(document.into())
-            .send()
-            .await;
+        return request.query("bucket", bucket).json(&quota).send().await;
     }
     let request = kind.request(Method::PUT, bucket).body(document);
     client.send(&request.with_content_md5()).await.map(drop)

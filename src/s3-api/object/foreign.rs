@@ -13,7 +13,7 @@ use types::{BucketName, ForeignOrigin, NanoTimestamp, ObjectKey};
 
 use crate::error::map_store_error;
 use crate::handler::S3Handler;
-use crate::object::lock::check_new_lock;
+use crate::object::lock::{check_enabled, check_retention_update};
 use crate::object::{delete_one, delete_response, with_version, write};
 use crate::request::S3Request;
 use crate::request::authorization::{VersionTarget, check_version_not_denied, look_up};
@@ -140,12 +140,16 @@ async fn merge(
     new: &NewObject,
 ) -> Result<(), S3Error> {
     let bucket = req.bucket(name)?;
-    check_new_lock(&bucket, new.lock, req)?;
+    if !new.lock.is_empty() {
+        check_enabled(&bucket)?;
+    }
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(name, bucket.id())?;
     let version = foreign.require_version()?;
-    let bypass_governance = foreign.changed.retention.is_some()
-        && may_weaken_retention(handler, req, (name, key, Some(version))).await?;
+    let target = (name, key, Some(version));
+    check_retention_update(handler, req, target, new.lock.retention).await?;
+    let bypass_governance =
+        foreign.changed.retention.is_some() && may_weaken_retention(handler, req, target).await?;
     let metadata = ForeignMetadata {
         origin: foreign.origin,
         modified: foreign.require_modified()?.to_timestamp(),
@@ -157,6 +161,9 @@ async fn merge(
         },
         bypass_governance,
     };
+    let reservation = handler
+        .reserve_tag_quota((&bucket, key), Some(version), new.tags.pairs())
+        .await?;
     let merged = handler.store.merge_metadata(
         bucket.id(),
         key,
@@ -164,7 +171,8 @@ async fn merge(
         metadata,
         Some(req.event_context()),
     );
-    merged
+    reservation
+        .commit(merged)
         .await
         .map(drop)
         .map_err(|error| map_store_error(&error))

@@ -60,6 +60,9 @@ async fn set(
     let bucket = req.bucket(&op.bucket)?;
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
+    let reservation = handler
+        .reserve_tag_quota((&bucket, &op.key), op.version, &tags)
+        .await?;
     let update = handler.store.set_tags(
         bucket.id(),
         &op.key,
@@ -68,7 +71,7 @@ async fn set(
         Some(req.event_context()),
     );
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
-    match update.await {
+    match reservation.commit(update).await {
         Ok(version) => Ok((version, versioned)),
         Err(store::Error::DeleteMarker { version, modified }) => {
             Err(delete_marker_error(op.version, version, modified, method))

@@ -101,6 +101,8 @@ fn to_totals(counters: UsageCounters) -> BucketTotals {
         version_counts: counters.distribution.versions.into(),
         part_bytes: counters.part_bytes,
         uploads: counters.uploads,
+        overhead_bytes: counters.overhead_bytes,
+        charged_objects: counters.charged_objects,
         parity_counts: counters.parities.into(),
     }
 }
@@ -117,6 +119,8 @@ pub(super) fn to_counters(totals: &BucketTotals) -> UsageCounters {
         },
         part_bytes: totals.part_bytes,
         uploads: totals.uploads,
+        overhead_bytes: totals.overhead_bytes,
+        charged_objects: totals.charged_objects,
         parities: totals.parity_counts[..].try_into().unwrap_or_default(),
     }
 }

@@ -28,6 +28,8 @@ pub struct BucketMetrics {
     pub distribution: ObjectDistribution,
     /// The quota in bytes.
     pub quota: Option<u64>,
+    /// The limit on versions, delete markers and open uploads.
+    pub object_quota: Option<u64>,
 }
 
 /// A metric's name suffix, help text and value.
@@ -114,6 +116,18 @@ impl Usage {
         let help = "Quota of a bucket.";
         family("minio_bucket_quota_total_bytes", help, &|bucket| {
             bucket.quota
+        });
+        let help = "Bytes that count against the size limit of a bucket.";
+        family("sarsen_bucket_quota_used_bytes", help, &|bucket| {
+            bucket.quota.map(|_| bucket.usage.charged.bytes)
+        });
+        let help = "Object limit of a bucket.";
+        family("sarsen_bucket_quota_total_objects", help, &|bucket| {
+            bucket.object_quota
+        });
+        let help = "Versions, delete markers and open uploads in a bucket with an object limit.";
+        family("sarsen_bucket_quota_used_objects", help, &|bucket| {
+            bucket.object_quota.map(|_| bucket.usage.charged.objects)
         });
         for (suffix, help, ranges, counts) in DISTRIBUTIONS {
             // Omitting empty ranges saves most of the 17 series of each bucket.

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use types::{RecordHeader, SequenceNumber};
+use types::SequenceNumber;
 
 use super::STAMP_BUCKET;
 use crate::api::Error;
-use crate::engine::index_value::{decode_seqs, decode_value};
+use crate::engine::index_value::{IndexValue, decode_seqs, decode_value};
 use crate::engine::keys::{self, RECORDS_START};
 use crate::engine::shared::EngineState;
 use crate::engine::tree::{SharedMemtable, Tree};
@@ -24,7 +24,7 @@ const FULL_COUNT_STEP_ENTRIES: usize = if cfg!(test) { 16 } else { 8 << 10 };
 pub(super) type Deltas = BTreeMap<u64, UsageCounters>;
 
 /// The `(created_seq, seq)` of a memtable entry, and its record unless it is a deletion.
-type ChangedRecord = ((SequenceNumber, SequenceNumber), Option<RecordHeader>);
+type ChangedRecord = ((SequenceNumber, SequenceNumber), Option<IndexValue>);
 
 /// Adds `delta` to the counters of a bucket.
 pub(super) fn add(deltas: &mut Deltas, bucket: u64, delta: UsageCounters) {
@@ -32,6 +32,10 @@ pub(super) fn add(deltas: &mut Deltas, bucket: u64, delta: UsageCounters) {
         let counters = deltas.entry(bucket).or_default();
         counters.combine(delta, u64::wrapping_add);
     }
+}
+
+fn add_record(usage: &mut KeyUsage, record: &IndexValue) {
+    usage.add_record(&record.header, record.location.record_len);
 }
 
 /// Returns the encoded record key of an index key.
@@ -90,7 +94,7 @@ impl<'a> ChangeCounter<'a> {
                 changed.clear();
             }
             let record = value.and_then(|value| decode_value(key, value));
-            changed.extend(decode_seqs(key).map(|id| (id, record.map(|it| it.header))));
+            changed.extend(decode_seqs(key).map(|id| (id, record)));
         }
         self.count_key(&record_key, &changed);
         Ok(())
@@ -104,15 +108,18 @@ impl<'a> ChangeCounter<'a> {
         self.budget = self.budget.saturating_sub(LOOKUP_COST);
         let (mut before, mut after) = (KeyUsage::default(), KeyUsage::default());
         let mut changed = changed.iter().peekable();
-        let mut visit = |header: &RecordHeader| {
+        let mut visit = |value: &IndexValue| {
+            let header = &value.header;
             let (id, mut is_replaced) = ((header.created_seq, header.seq), false);
-            before.add_record(header);
+            add_record(&mut before, value);
             while let Some((changed_id, record)) = changed.next_if(|(it, _)| *it >= id) {
                 is_replaced = *changed_id == id;
-                record.iter().for_each(|record| after.add_record(record));
+                record
+                    .iter()
+                    .for_each(|record| add_record(&mut after, record));
             }
             if !is_replaced {
-                after.add_record(header);
+                add_record(&mut after, value);
             }
             self.budget = self.budget.saturating_sub(1);
             self.budget > 0
@@ -121,7 +128,7 @@ impl<'a> ChangeCounter<'a> {
         if !self.flushed.is_absent_from_runs(hash)
             && (self.flushed)
                 .visit_records(record_key, None, hash, ReadMode::Point, |_, value| {
-                    visit(&value.header)
+                    visit(&value)
                 })
                 .is_err()
         {
@@ -129,7 +136,7 @@ impl<'a> ChangeCounter<'a> {
             return;
         }
         let oldest = changed.filter_map(|(_, record)| record.as_ref());
-        oldest.for_each(|record| after.add_record(record));
+        oldest.for_each(|record| add_record(&mut after, record));
         let mut delta = after.finish(parsed.space());
         delta.combine(before.finish(parsed.space()), u64::wrapping_sub);
         add(&mut self.deltas, parsed.bucket().as_u64(), delta);
@@ -176,7 +183,7 @@ impl FullCount {
                     let next = RecordKey::from_bytes(record_key);
                     self.begin_key(next);
                 }
-                self.key_usage.add_record(&record.header);
+                add_record(&mut self.key_usage, &record);
             }
         }
         Ok(None)

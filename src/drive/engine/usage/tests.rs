@@ -163,10 +163,17 @@ impl Fixture {
 
 /// Counts the live versions of a key, newest first.
 fn count_key(counters: &mut UsageCounters, space: KeySpace, live: &[RecordHeader]) {
+    let overhead: u64 = live.iter().map(|it| 1024_u64.saturating_sub(it.size)).sum();
     match space {
-        KeySpace::Uploads => counters.uploads += 1,
-        KeySpace::Parts => counters.part_bytes += live[0].size,
+        KeySpace::Uploads => {
+            counters.uploads += 1;
+            counters.charged_objects += 1;
+            counters.overhead_bytes += overhead;
+        }
+        KeySpace::Parts => counters.part_bytes += live[0].size + overhead,
         KeySpace::Objects => {
+            counters.charged_objects += live.len() as u64;
+            counters.overhead_bytes += overhead;
             let has_id = |header: &&RecordHeader| header.version != VersionId::Null;
             let objects = || live.iter().filter(|it| it.kind == RecordKind::Object);
             counters.bytes += objects().map(|header| header.size).sum::<u64>();
@@ -490,9 +497,26 @@ fn late_version_counts_as_current_only_if_it_ranks_highest() {
             ..crate::engine::index_value::tests::sample_header(created.into(), created.into())
         };
         let mut usage = crate::usage::KeyUsage::default();
-        usage.add_record(&version(2, RecordKind::Object, late_ms, true));
-        usage.add_record(&version(1, RecordKind::DeleteMarker, 2, false));
+        usage.add_record(&version(2, RecordKind::Object, late_ms, true), 0);
+        usage.add_record(&version(1, RecordKind::DeleteMarker, 2, false), 0);
         let counters = usage.finish(crate::KeySpace::Objects);
         assert_eq!((counters.objects, counters.versions), (objects, 1));
+    }
+}
+
+#[test]
+fn metadata_is_charged_until_its_version_is_replaced() {
+    let mut fixture = Fixture::new();
+    for (metadata_len, expected) in [(8_000, 8_000..8_300), (10, 1_024..1_025)] {
+        let mut next = fixture.next_commit(object(1, 0), |_| {});
+        Arc::make_mut(&mut next.record).metadata = vec![1; metadata_len].into();
+        fixture
+            .runtime
+            .block_on(fixture.drive.commit(next))
+            .unwrap();
+        fixture.drive.flush();
+        let counters = fixture.usage().unwrap().buckets[&BucketId::from_u64(1)];
+        assert_eq!((counters.bytes, counters.charged_objects), (0, 1));
+        assert!(expected.contains(&counters.overhead_bytes), "{counters:?}");
     }
 }

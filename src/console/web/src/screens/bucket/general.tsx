@@ -3,7 +3,7 @@ import { admin } from "../../api/client";
 import { type Pair, encodeTags, getTags, putTags } from "../../api/objects";
 import { parseVersioning } from "../../api/versioning";
 import { childText, escapeXml } from "../../api/xml";
-import { ALIAS, command, visible } from "../../format";
+import { ALIAS, command, formatBytes, plural, visible } from "../../format";
 import { useMay } from "../../session";
 import {
   Async,
@@ -28,6 +28,13 @@ import { fetchSetting, saveSetting } from "./api";
 import { DeleteDialog } from "./delete";
 import { ObjectLockPanel } from "./object-lock";
 
+/** A limit of zero means that there is none. */
+interface Quota {
+  size: number;
+  objects?: number;
+  used?: { size: number; objects: number };
+}
+
 const QUOTA_UNITS = ["MiB", "GiB", "TiB", "PiB"].map((label, index) => ({
   label,
   value: String(1024 ** (index + 2)),
@@ -49,7 +56,7 @@ export function General({ bucket }: { bucket: string }) {
     [bucket],
   );
   const quota = useQuery(
-    () => admin<{ size: number }>("GET", "get-bucket-quota", { query: { bucket } }),
+    () => admin<Quota>("GET", "get-bucket-quota", { query: { bucket, usage: "true" } }),
     [bucket],
   );
   const tags = useQuery((signal) => getTags({ bucket }, signal), [bucket]);
@@ -75,9 +82,9 @@ export function General({ bucket }: { bucket: string }) {
       {(mayReadQuota || quota.data) && (
         <Panel
           title="Quota"
-          description="Rejects writes above a total size. All versions and incomplete uploads count."
+          description="Rejects writes above a total size or number of objects. All versions, delete markers and incomplete uploads count."
         >
-          <Async query={quota}>{({ size }) => <QuotaForm bucket={bucket} size={size} />}</Async>
+          <Async query={quota}>{(stored) => <QuotaForm bucket={bucket} {...stored} />}</Async>
         </Panel>
       )}
       <Panel
@@ -191,30 +198,32 @@ function ExclusionsDialog(stored: { bucket: string; prefixes: string[]; folders:
   );
 }
 
-function QuotaForm({ bucket, size }: { bucket: string; size: number }) {
+function QuotaForm({ bucket, size, objects = 0, used }: { bucket: string } & Quota) {
   const initialUnit = (
     QUOTA_UNITS.findLast(({ value }) => Number(value) <= (size || 2 ** 30)) ?? QUOTA_UNITS[0]!
   ).value;
-  const [{ amount, unit }, bind] = useFields({
+  const [{ amount, unit, count }, bind] = useFields({
     amount: size ? String(size / Number(initialUnit)) : "",
     unit: initialUnit,
+    count: objects ? String(objects) : "",
   });
   const bytes = Math.ceil(Number(amount) * Number(unit));
+  const limit = Number(count);
   const target = `${ALIAS}/${bucket}`;
   return (
     <Form
       submitLabel="Save quota"
       success="Quota saved"
-      disabled={bytes === size}
+      disabled={bytes === size && limit === objects}
       command={
-        bytes
-          ? command("quota", "set", target, "--size", String(bytes))
+        bytes || limit
+          ? command("quota", "set", target, "--size", String(bytes), "--objects", String(limit))
           : command("quota", "clear", target)
       }
       onSubmit={() =>
         admin("PUT", "set-bucket-quota", {
           query: { bucket },
-          json: { size: bytes, quotatype: "hard" },
+          json: { size: bytes, objects: limit, quotatype: "hard" },
         })
       }
     >
@@ -228,7 +237,19 @@ function QuotaForm({ bucket, size }: { bucket: string; size: number }) {
           {...bind("amount")}
         />
         <Select label="Unit" options={QUOTA_UNITS} {...bind("unit")} />
+        <TextField
+          label="Object limit"
+          type="number"
+          min={0}
+          placeholder="No limit"
+          {...bind("count")}
+        />
       </div>
+      {used && (
+        <p class="muted">
+          Used: {formatBytes(used.size)} and {plural(used.objects, "object")}
+        </p>
+      )}
     </Form>
   );
 }

@@ -2,7 +2,7 @@
 import { Database, Folder, Plus, Settings } from "lucide-preact";
 import { admin } from "../../api/client";
 import { ignoreStatus } from "../../api/error";
-import { formatBytes, formatCount, visible } from "../../format";
+import { formatBytes, formatCount, plural, visible } from "../../format";
 import { href } from "../../router";
 import { type LocationAccess, may, session } from "../../session";
 import {
@@ -33,7 +33,7 @@ interface BucketRow {
   size?: number;
   objects?: number;
   access: { read: boolean; write: boolean };
-  details?: { versioning: boolean; quota?: { quota?: number; size?: number } };
+  details?: { versioning: boolean; quota?: { quota?: number; size?: number; objects?: number } };
 }
 
 /** Adds the prefixes of buckets that the user cannot list from the root. */
@@ -55,10 +55,12 @@ function rowName({ name, prefix }: BucketRow): string {
 
 function renderProperties({ details, access }: BucketRow) {
   const quota = details?.quota?.size || details?.quota?.quota;
+  const objects = details?.quota?.objects;
   return (
     <div class="row">
       {details?.versioning && <Badge>Versioned</Badge>}
       {!!quota && <Badge>Quota {formatBytes(quota)}</Badge>}
+      {!!objects && <Badge>Quota {plural(objects, "object")}</Badge>}
       {access.read !== access.write && <Badge>{access.read ? "Read-only" : "Write-only"}</Badge>}
     </div>
   );
