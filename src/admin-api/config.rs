@@ -275,6 +275,7 @@ fn check_format_level(settings: &Settings, level: FormatLevel) -> Result<(), S3E
     let variables = settings.to_env();
     let is_too_new = |name: &String| match name.as_str() {
         "API_CORS_ALLOW_ORIGIN" | "API_ROOT_ACCESS" => level < FormatLevel::OBJECT_LOCK,
+        "LIMITS_BLOCK_PUBLIC_ACCESS" | "LIMITS_MAX_RETENTION" => level < FormatLevel::TENANTS,
         name => name.starts_with("NOTIFY_") && level < FormatLevel::DATA_SERVICES,
     };
     match variables.keys().any(is_too_new) {

@@ -33,6 +33,10 @@ pub struct CallerInfo {
     pub locations_truncated: bool,
     /// The longest expiry of the user's share links and service accounts.
     pub key_lifetime_max_secs: u64,
+    /// The longest retention that the deployment accepts, such as `90d` or `7y`.
+    pub max_retention: Option<String>,
+    /// Whether the deployment blocks public access to all buckets.
+    pub blocks_public_access: bool,
     /// How long the node may have been missing cluster state changes.
     pub state_age_secs: u64,
     /// Whether the node can commit cluster state changes.

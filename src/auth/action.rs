@@ -76,6 +76,24 @@ impl Action {
                 .any(|word| name.contains(word))
     }
 
+    /// Returns whether only an administrator can grant the action, because it can rewrite history
+    /// or destroy the copy at another site (decision 0079).
+    pub fn is_privileged(self) -> bool {
+        matches!(
+            self,
+            Self::ReplicateDelete | Self::ReplicateObject | Self::ReplicateTags
+        )
+    }
+
+    /// Returns the remedy for a caller who lacks this privileged action.
+    pub fn privilege_hint(self) -> String {
+        format!(
+            "Wildcards such as s3:* and bucket policies do not grant {}. An administrator must \
+             name it in a policy of the user or group.",
+            self.as_str()
+        )
+    }
+
     /// Returns the actions whose Deny also denies this one.
     ///
     /// Denying an object also denies its versions, which MinIO policies rely on, and its

@@ -141,10 +141,15 @@ impl Permit {
     }
 }
 
-/// A denied request. Maps to `AccessDenied`, and deliberately gives no reason.
+/// A denied request. Maps to `AccessDenied`, and reveals nothing about the resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("access denied")]
-pub struct Denied;
+pub enum Denied {
+    /// No policy allows the request, or one denies it.
+    ByPolicy,
+    /// The user's own policies do not grant this privileged action.
+    Unprivileged(Action),
+}
 
 /// Actions that a bucket policy cannot grant, even with `s3:*` (S3 API Reference,
 /// "PutBucketPolicy"). Otherwise a grantee could rewrite the policy to keep their access.
@@ -183,7 +188,27 @@ impl PolicySet {
         context: &ConditionValues,
     ) -> bool {
         let caller = (owner == Some(&Owner::Root), owner.and_then(Owner::user));
-        self.decide(caller, action, resource, context, None)
+        self.decide(caller, action, resource, context, None).is_ok()
+    }
+
+    /// Returns whether the user's policies must name `action` to grant it.
+    ///
+    /// That holds for a privileged action, unless the user is an administrator who could obtain it
+    /// anyway.
+    pub fn requires_name(
+        &self,
+        user: Option<&str>,
+        action: Action,
+        context: &ConditionValues,
+    ) -> bool {
+        if !action.is_privileged() {
+            return false;
+        }
+        let is_allowed = |action| {
+            let request = AccessRequest::new(user, action, &Resource::Service, context);
+            evaluate_all(self.user.iter().map(Arc::as_ref), &request) == Some(Effect::Allow)
+        };
+        !is_allowed(Action::AttachUserOrGroupPolicy) && !is_allowed(Action::ConfigUpdate)
     }
 
     fn decide(
@@ -193,13 +218,20 @@ impl PolicySet {
         resource: &Resource,
         context: &ConditionValues,
         default_effect: Option<Effect>,
-    ) -> bool {
+    ) -> Result<(), Denied> {
         // Only an inline policy can restrict root.
         if is_root && self.inline.is_none() {
-            return true;
+            return Ok(());
         }
-        let request = AccessRequest::new(user, action, resource, context);
+        let requires_name = self.requires_name(user, action, context);
+        let mut request = AccessRequest::new(user, action, resource, context);
+        request.requires_name = requires_name;
         let user_effect = evaluate_all(self.user.iter().map(Arc::as_ref), &request);
+        if action.is_privileged() && user.is_some() && user_effect.is_none() {
+            return Err(Denied::Unprivileged(action));
+        }
+        // The other policies can only take a privileged action away.
+        request.requires_name = false;
         let bucket_effect = evaluate_all(self.bucket.as_deref(), &request);
         let bucket_effect = bucket_effect
             .filter(|effect| *effect == Effect::Deny || !BUCKET_POLICY_ACTIONS.contains(&action));
@@ -210,7 +242,11 @@ impl PolicySet {
             _ => true,
         };
         let allows = |key: &Arc<Policy>| evaluate_all([&**key], &request) == Some(Effect::Allow);
-        owner_allowed && self.inline.as_ref().is_none_or(allows)
+        if owner_allowed && self.inline.as_ref().is_none_or(allows) {
+            Ok(())
+        } else {
+            Err(Denied::ByPolicy)
+        }
     }
 }
 
@@ -267,9 +303,7 @@ fn authorize_with_default(
 ) -> Result<Permit, Denied> {
     let is_root = matches!(identity, Identity::Root(_));
     let caller = (is_root, identity.user());
-    if !policy_set.decide(caller, action, &resource, context, default_effect) {
-        return Err(Denied);
-    }
+    policy_set.decide(caller, action, &resource, context, default_effect)?;
     Ok(Permit {
         identity: identity.clone(),
         action,

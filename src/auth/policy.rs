@@ -17,6 +17,7 @@ mod pattern;
 mod statement;
 mod trace;
 mod validate;
+mod wildcards;
 
 use types::BucketName;
 
@@ -67,6 +68,7 @@ pub struct Policy {
     statements: Vec<Statement>,
     index: Index,
     uses_object_tags: bool,
+    is_public: bool,
 }
 
 /// What a policy is attached to.
@@ -89,6 +91,8 @@ pub(crate) struct AccessRequest<'a> {
     context: &'a ConditionValues,
     /// The context's count of budget overruns when the decision began.
     earlier_overruns: usize,
+    /// Whether an Allow counts only if it names the action.
+    pub(crate) requires_name: bool,
 }
 
 impl<'a> AccessRequest<'a> {
@@ -113,6 +117,7 @@ impl<'a> AccessRequest<'a> {
         context.begin_decision();
         Self {
             earlier_overruns: context.overruns(),
+            requires_name: false,
             user,
             action,
             is_bucket: !arn.is_empty() && matches!(resource, Resource::Bucket(_)),
@@ -231,6 +236,7 @@ impl Policy {
         Ok(Self {
             kind,
             uses_object_tags: conditions.any(|item| item.key().starts_with(keys::OBJECT_TAG)),
+            is_public: grants_public_access(&statements),
             index: Index::new(&statements),
             statements,
         })
@@ -245,6 +251,13 @@ impl Policy {
             }
             // After an Allow, only a Deny can change the result.
             if effect == Some(entry.effect) || !entry.actions.contains(request.action) {
+                continue;
+            }
+            let is_named = |it: &Statement| it.named_actions.contains(request.action);
+            if request.requires_name
+                && entry.effect == Effect::Allow
+                && !self.statements.get(entry.position).is_some_and(is_named)
+            {
                 continue;
             }
             // A bucket's ARN has a trailing slash here, which not every policy should match.
@@ -344,6 +357,7 @@ impl Policy {
         Self {
             kind: self.kind,
             uses_object_tags: self.uses_object_tags,
+            is_public: false,
             index: Index::new(&statements),
             statements,
         }
@@ -369,20 +383,35 @@ impl Policy {
     /// Returns whether the policy grants access to any caller from any address (Amazon S3 User
     /// Guide, "The meaning of public").
     pub fn is_public(&self) -> bool {
-        self.statements.iter().any(|statement| {
-            let restricts_caller = |condition: &Condition| {
-                condition.is_never_true()
-                    || condition.is_allowlist()
-                        && condition.has_fixed_values()
-                        && CALLER_KEYS.contains(&condition.key())
-            };
-            statement.effect == Effect::Allow
-                && statement
-                    .principals
-                    .matches(|principal| *principal == Principal::Anyone)
-                && !statement.conditions.iter().any(restricts_caller)
-        })
+        self.is_public
     }
+}
+
+/// Returns whether the statements, taken together, admit unspecified callers from much of the
+/// internet.
+fn grants_public_access(statements: &[Statement]) -> bool {
+    let restricts_caller = |it: &Condition| {
+        it.is_never_true()
+            || it.is_allowlist() && it.has_fixed_values() && CALLER_KEYS.contains(&it.key())
+    };
+    let mut networks = Vec::new();
+    for statement in statements {
+        if statement.effect == Effect::Deny
+            || !statement.principals.matches(|it| *it == Principal::Anyone)
+            || statement.conditions.iter().any(restricts_caller)
+        {
+            continue;
+        }
+        let mut allowlists = statement
+            .conditions
+            .iter()
+            .filter_map(Condition::source_networks);
+        match allowlists.find(|it| !Network::are_broad(it)) {
+            Some(allowed) => networks.extend_from_slice(allowed),
+            None => return true,
+        }
+    }
+    Network::are_broad(&networks)
 }
 
 /// Returns whether the version of a document supports policy variables.

@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use auth::{AccessKey, Identity, MalformedPolicy, Owner, Policy, PolicySet, built_in};
 use cluster_state::{CommandError, FormatLevel, State};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use s3_types::S3Error;
 use types::{BucketId, BucketName};
 
-use crate::bucket_settings::restricts_public_policy;
+use crate::guardrails::Guardrails;
 use crate::key_owner::{AccessKeyOwner, AttachedPolicies};
 
 /// Maximum number of cached policies of each kind.
@@ -81,6 +81,8 @@ pub(crate) struct PolicyCache {
     sessions: VersionedCache<String, String>,
     named: VersionedCache<String, u64>,
     service_accounts: VersionedCache<String, u64>,
+    /// The current guardrails, which decide whether a public bucket policy applies.
+    pub(crate) guardrails: RwLock<Guardrails>,
 }
 
 impl Default for PolicyCache {
@@ -91,6 +93,7 @@ impl Default for PolicyCache {
             // Only administrators create these, and cached users keep them in memory anyway.
             named: VersionedCache::new(usize::MAX),
             service_accounts: VersionedCache::new(CREDENTIAL_POLICY_BYTES_MAX),
+            guardrails: RwLock::default(),
         }
     }
 }
@@ -144,7 +147,7 @@ impl PolicyCache {
             let policy = ok_or_log(name.as_str(), policy)?;
             // Without the bucket policy, nothing allows an anonymous request.
             let is_restricted = *identity == Identity::Anonymous
-                && restricts_public_policy(state, name)
+                && self.guardrails.read().restricts_public_policy(state, name)
                 && policy.is_public();
             policy_set.bucket = (!is_restricted).then_some(policy);
         }

@@ -10,7 +10,6 @@ use auth::{
 use cluster_state::State;
 use types::{BucketName, Timestamp};
 
-use crate::bucket_settings::restricts_public_policy;
 use crate::key_owner::AccessKeyOwner;
 use crate::policy_cache::{PolicyCache, attached_policy_names, disabled_group_policies};
 use crate::request_context::set_owner_keys;
@@ -91,7 +90,7 @@ pub struct AccessSimulator {
     /// The condition values that all of the caller's requests have.
     pub context: ConditionValues,
     policies: Vec<AppliedPolicy>,
-    /// Whether the selected bucket has `RestrictPublicBuckets` on.
+    /// Whether a public access block restricts the policy of the selected bucket.
     restricts_public_policy: bool,
     cache: Arc<PolicyCache>,
 }
@@ -158,8 +157,9 @@ impl AccessSimulator {
 
     /// Applies the stored policy of `bucket`, in place of that of any earlier bucket.
     pub fn select_bucket(&mut self, state: &State, bucket: Option<&BucketName>) {
+        let guardrails = *self.cache.guardrails.read();
         self.restricts_public_policy =
-            bucket.is_some_and(|name| restricts_public_policy(state, name));
+            bucket.is_some_and(|name| guardrails.restricts_public_policy(state, name));
         let policy = bucket.and_then(|name| {
             let parsed = self.cache.for_bucket(state, name)?.ok();
             Some(AppliedPolicy::new(
@@ -222,6 +222,21 @@ impl AccessSimulator {
                 .push(AppliedPolicy::draft(source, name, text, parsed));
         }
         Ok(())
+    }
+
+    /// Returns whether the user's policies must name `action` to grant it.
+    pub fn requires_name(&self, action: Action, context: &ConditionValues) -> bool {
+        let attached = self.policies.iter().filter(|it| {
+            matches!(
+                it.source,
+                PolicySource::Identity | PolicySource::DisabledGroup
+            )
+        });
+        let policy_set = PolicySet {
+            user: attached.filter_map(|it| it.parsed.clone()).collect(),
+            ..PolicySet::default()
+        };
+        policy_set.requires_name(self.user(), action, context)
     }
 
     /// Returns whether the request would be allowed. Select the resource's bucket first.

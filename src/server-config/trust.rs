@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use auth::Network;
-use types::parse_duration;
+use iam::Guardrails;
+use types::{RetentionPeriod, parse_duration};
 
 use crate::error::Error;
 use crate::settings::{Setting, Settings};
@@ -24,6 +25,8 @@ pub struct TrustConfig {
     pub staleness_max: Option<Duration>,
     /// Whether the APIs reject root, and its sessions and service accounts.
     pub root_disabled: bool,
+    /// The maximum retention and the public access block.
+    pub guardrails: Guardrails,
 }
 
 pub(crate) fn read(settings: &Settings<'_>) -> Result<TrustConfig, Error> {
@@ -43,9 +46,26 @@ pub(crate) fn read(settings: &Settings<'_>) -> Result<TrustConfig, Error> {
         .map(|setting| setting.parse_with(parse_bool, "on or off"));
     Ok(TrustConfig {
         root_disabled: root_access.transpose()? == Some(false),
+        guardrails: read_guardrails(settings)?,
         proxies: proxies.transpose()?.unwrap_or_default(),
         staleness_max: staleness.transpose()?,
     })
+}
+
+fn read_guardrails(settings: &Settings<'_>) -> Result<Guardrails, Error> {
+    let mut guardrails = Guardrails::default();
+    if let Some(setting) = settings.value("LIMITS_BLOCK_PUBLIC_ACCESS") {
+        guardrails.blocks_public_access = setting.parse_with(parse_bool, "on or off")?;
+    }
+    if let Some(setting) = settings.value("LIMITS_MAX_RETENTION") {
+        let parse = |text: &str| match text {
+            "off" => Some(None),
+            _ => RetentionPeriod::parse(text).map(Some),
+        };
+        guardrails.max_retention =
+            setting.parse_with(parse, "off, or a period such as 90d or 7y")?;
+    }
+    Ok(guardrails)
 }
 
 /// The networks of trusted proxies. Forwarding headers from any other source are ignored, because

@@ -507,6 +507,7 @@ impl MonitoredNode for LocalNode {
                 .to_metrics(&state, self.cluster_state.now()),
             upload_memory: (upload_pool.used(), upload_pool.capacity()),
             keys_moved: self.store.counters().moved_keys(),
+            guardrails: self.iam.guardrails(),
             lock_denials: self.store.counters().lock_denials(),
             governance_bypasses: self.store.counters().governance_bypasses(),
             slots_moving: state.pools.migrations.len() + usize::from(state.pools.needs_rebalance),

@@ -281,6 +281,7 @@ mod tests {
                 keys_moved: 0,
                 lock_denials: 0,
                 governance_bypasses: 0,
+                guardrails: iam::Guardrails::default(),
                 slots_moving,
                 keys: kms::KeySourceHealth::default(),
                 is_leader: true,

@@ -638,6 +638,7 @@ fn build_service(
 fn apply_settings(node: &LocalNode, config: &Config) {
     node.cluster_state.set_limits(config.state_limits);
     node.iam.set_root_disabled(config.trust.root_disabled);
+    node.iam.set_guardrails(config.trust.guardrails);
     for pool in &config.pools {
         if let Some(set) = node.topology.sets.iter().find(|it| it.pattern == pool.args) {
             node.store.set_classes(set.id.0, pool.classes);

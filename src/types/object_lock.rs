@@ -3,6 +3,8 @@
 //!
 //! The cluster state stores the serialisable types under their field and variant names.
 
+use std::fmt;
+
 use jiff::Span;
 use serde::{Deserialize, Serialize};
 
@@ -67,6 +69,11 @@ pub struct ObjectLock {
 }
 
 impl ObjectLock {
+    /// Returns whether a legal hold or a retention protects the version at `now`.
+    pub fn is_active(&self, now: Timestamp) -> bool {
+        self.legal_hold == Some(true) || self.retention.is_some_and(|it| it.until > now)
+    }
+
     /// Returns whether neither a retention nor a legal hold status is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -83,6 +90,31 @@ pub enum RetentionPeriod {
 }
 
 impl RetentionPeriod {
+    /// Parses a valid period in days or years, such as `30d` or `1y`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let count = |units: [char; 2]| text.strip_suffix(units)?.parse::<u16>().ok();
+        let days = count(['d', 'D']).map(Self::Days);
+        let period = days.or_else(|| count(['y', 'Y']).map(Self::Years));
+        period.filter(|period| period.is_valid())
+    }
+
+    /// Returns the length in days, without leap days.
+    pub fn days(self) -> u32 {
+        match self {
+            Self::Days(days) => days.into(),
+            Self::Years(years) => u32::from(years) * 365,
+        }
+    }
+
+    /// Returns whether the period is no longer than `other`, whenever both begin.
+    pub fn fits_in(self, other: Self) -> bool {
+        let leap_days = match (self, other) {
+            (Self::Years(years), Self::Days(_)) => years.div_ceil(4),
+            _ => 0,
+        };
+        self.days() + u32::from(leap_days) <= other.days()
+    }
+
     /// Returns whether the period is positive and at most 100 years, as S3 requires.
     pub fn is_valid(self) -> bool {
         matches!(self, Self::Days(1..=36_500) | Self::Years(1..=100))
@@ -100,6 +132,15 @@ impl RetentionPeriod {
         };
         let length_ms = length_ms.unwrap_or(u64::MAX);
         Timestamp::from_millis(start.as_millis().saturating_add(length_ms))
+    }
+}
+
+impl fmt::Display for RetentionPeriod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Days(days) => write!(f, "{days}d"),
+            Self::Years(years) => write!(f, "{years}y"),
+        }
     }
 }
 

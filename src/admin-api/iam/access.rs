@@ -68,7 +68,7 @@ impl AccessOp {
                 json_response(&Vec::from_iter(Action::ALL.iter().map(|it| it.as_str())))
             }
             Self::Explain => json_response(&explain::explain(ctx).await?),
-            Self::ValidatePolicy(bucket) => json_response(&validate(bucket.as_ref(), &ctx.body)),
+            Self::ValidatePolicy(bucket) => json_response(&validate(bucket.as_ref(), ctx)),
             Self::ListBucketAccess(bucket) => {
                 json_response(&locations::list_for_bucket(&bucket, ctx).await?)
             }
@@ -221,12 +221,12 @@ async fn check_all(ctx: &AdminContext) -> Result<AccessCheckResponse, S3Error> {
 }
 
 /// Applies the checks that storing the policy would.
-fn validate(bucket: Option<&BucketName>, body: &[u8]) -> PolicyValidation {
+fn validate(bucket: Option<&BucketName>, ctx: &AdminContext) -> PolicyValidation {
     let invalid = |error: String| PolicyValidation {
         error: Some(error),
         ..PolicyValidation::default()
     };
-    let text = String::from_utf8_lossy(body);
+    let text = String::from_utf8_lossy(&ctx.body);
     if text.len() > Policy::LEN_MAX {
         return invalid(format!("The policy exceeds {} bytes.", Policy::LEN_MAX));
     }
@@ -244,6 +244,10 @@ fn validate(bucket: Option<&BucketName>, body: &[u8]) -> PolicyValidation {
         None => Policy::validate_for_identity(&text).map(|()| false),
     };
     match is_public {
+        Ok(true) if ctx.requester.guardrails().blocks_public_access => PolicyValidation {
+            public: true,
+            ..invalid("The policy is public, and this deployment blocks public access.".to_owned())
+        },
         Ok(public) => PolicyValidation {
             valid: true,
             public,

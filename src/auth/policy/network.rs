@@ -4,6 +4,17 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
+/// Networks that are not routed on the internet (RFC 6890).
+const PRIVATE_NETWORKS: [&str; 7] = [
+    "10.0.0.0/8",
+    "100.64.0.0/10",
+    "127.0.0.0/8",
+    "172.16.0.0/12",
+    "192.168.0.0/16",
+    "::1",
+    "fc00::/7",
+];
+
 /// A network, such as `203.0.113.0/24`, or one address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Network(IpNet);
@@ -19,15 +30,29 @@ impl Network {
         Some(Self(network.trunc()))
     }
 
-    /// Returns whether the network is wider than /8 for IPv4 or /32 for IPv6, which AWS considers
-    /// public.
-    pub(super) fn is_broad(&self) -> bool {
-        match self.0 {
-            IpNet::V4(network) => network.prefix_len() < 8,
-            IpNet::V6(network) if network.addr().to_ipv4_mapped().is_some() => {
-                network.prefix_len() < 96 + 8
-            }
-            IpNet::V6(network) => network.prefix_len() < 32,
+    /// Returns whether the networks together hold more internet addresses than one /8 of IPv4 or
+    /// one /32 of IPv6, which AWS considers public. Private networks do not count.
+    pub(super) fn are_broad(networks: &[Self]) -> bool {
+        let mut networks: Vec<IpNet> = networks.iter().map(|it| it.to_canonical()).collect();
+        for private in PRIVATE_NETWORKS.into_iter().filter_map(Self::parse) {
+            networks.retain(|network| !private.0.contains(network));
+        }
+        networks.sort_unstable_by_key(|it| (it.network(), it.prefix_len()));
+        networks.dedup_by(|later, earlier| earlier.contains(&*later));
+        let count_addresses = |bits: u8| {
+            let family = networks.iter().filter(|it| it.max_prefix_len() == bits);
+            let sizes = family.map(|it| 2_u128.saturating_pow((bits - it.prefix_len()).into()));
+            sizes.fold(0, u128::saturating_add)
+        };
+        count_addresses(32) > 1 << 24 || count_addresses(128) > 1 << 96
+    }
+
+    /// Converts an IPv4-mapped network to IPv4.
+    fn to_canonical(self) -> IpNet {
+        let len = self.0.prefix_len().checked_sub(96);
+        match (self.0.addr().to_canonical(), len) {
+            (address @ IpAddr::V4(_), Some(len)) => IpNet::new(address, len).unwrap_or(self.0),
+            _ => self.0,
         }
     }
 

@@ -383,3 +383,29 @@ fn built_in_policies_pass_validation() {
         assert_eq!(Policy::validate_for_identity(text), Ok(()), "{name}");
     }
 }
+
+#[test]
+fn networks_of_all_statements_together_decide_whether_a_policy_is_public() {
+    for (operator, networks, expected) in [
+        ("IpAddress", "11.0.0.0/8 11.1.0.0/16 2001:db8::/32", false),
+        (
+            "IpAddress",
+            "10.0.0.0/8 192.168.0.0/16 203.0.113.0/24",
+            false,
+        ),
+        ("IpAddress", "11.0.0.0/8 13.0.0.0/8", true),
+        ("IpAddress", "11.0.0.0/8 ::ffff:13.0.0.0/104", true),
+        ("IpAddress", "2001:db8::/32 2001:dba::/32", true),
+        ("IpAddress", "10.0.0.0/7", true),
+        ("IpAddress", "::/0", true),
+        ("ArnLike", "*:*:*:*:*:1", true),
+    ] {
+        let statement = |network| {
+            serde_json::json!({"Effect": "Allow", "Principal": "*", "Action": "s3:GetObject",
+                "Resource": "*", "Condition": {operator: {"aws:SourceIp": network}}})
+        };
+        let statements: serde_json::Value = networks.split(' ').map(statement).collect();
+        let policy = bucket_policy(&statements.to_string()).unwrap();
+        assert_eq!(policy.is_public(), expected, "{networks}");
+    }
+}

@@ -25,6 +25,8 @@ pub struct StatementTrace {
     pub effect: Effect,
     /// The first element that does not match. `None` if the statement applies.
     pub mismatch: Option<Mismatch>,
+    /// Whether the action is privileged, and the statement allows it by name.
+    pub names_action: bool,
 }
 
 /// The element of a statement that excludes a request.
@@ -85,8 +87,11 @@ impl Policy {
             } else {
                 find_false_conditions(&statement, written, context)
             };
-            let effect = statement.effect;
-            Ok(StatementTrace { effect, mismatch })
+            Ok(StatementTrace {
+                effect: statement.effect,
+                mismatch,
+                names_action: statement.named_actions.contains(action),
+            })
         };
         document
             .statement

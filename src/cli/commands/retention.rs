@@ -57,11 +57,7 @@ pub(super) fn parse_mode(text: &str) -> Result<RetentionMode, &'static str> {
 }
 
 pub(super) fn parse_period(text: &str) -> Result<RetentionPeriod, &'static str> {
-    let count = |units: [char; 2]| text.strip_suffix(units)?.parse::<u16>().ok();
-    let days = count(['d', 'D']).map(RetentionPeriod::Days);
-    let period = days.or_else(|| count(['y', 'Y']).map(RetentionPeriod::Years));
-    period
-        .filter(|period| period.is_valid())
+    RetentionPeriod::parse(text)
         .ok_or("expected days or years, such as 30d or 1y, and at most 100 years")
 }
 

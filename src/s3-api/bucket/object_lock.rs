@@ -27,9 +27,11 @@ pub(crate) async fn put(
 ) -> Result<S3Response, S3Error> {
     req.bucket(&op.bucket)?;
     let (req, document) = req.read_document(handler).await?;
+    let config = s3_types::parse_object_lock(&document)?;
+    req.guardrails().check_default_retention(config)?;
     let command = Command::SetBucketSetting {
         name: op.bucket.as_str().to_owned(),
-        setting: BucketSetting::ObjectLock(s3_types::parse_object_lock(&document)?),
+        setting: BucketSetting::ObjectLock(config),
     };
     configure(handler, &op, &req, command).await?;
     let synced = sync_leaseholders(&handler.cluster_state, &handler.store).await;

@@ -20,8 +20,8 @@ pub(crate) fn get(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Er
 pub(crate) fn status(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
     let policy = req.bucket(&op.bucket)?.policy;
     let policy = policy.ok_or(ErrorCode::NoSuchBucketPolicy)?;
-    let public =
-        Policy::parse_for_bucket(&policy, &op.bucket).is_ok_and(|policy| policy.is_public());
+    let public = !req.ctx.guardrails().blocks_public_access
+        && Policy::parse_for_bucket(&policy, &op.bucket).is_ok_and(|policy| policy.is_public());
     Ok(S3Response::xml(
         StatusCode::OK,
         s3_types::policy_status(public),
@@ -43,7 +43,8 @@ pub(crate) async fn put(
         |error: auth::MalformedPolicy| S3Error::new(ErrorCode::MalformedPolicy, error.to_string());
     Policy::validate_for_bucket(&text, &op.bucket).map_err(malformed)?;
     iam::check_policy_level(&req.state, Some(&text))?;
-    iam::check_policy_not_blocked(&req.bucket(&op.bucket)?, &op.bucket, &text)?;
+    req.guardrails()
+        .check_bucket_policy(&req.state, &op.bucket, &text)?;
     set(handler, &op, &req, Some(text)).await
 }
 

@@ -5,14 +5,14 @@ use cluster_state::Bucket;
 use http::StatusCode;
 use s3_types::{ErrorCode, EventName, ObjectTarget, S3Error};
 use store::{RetentionChange, StoredVersion};
-use types::{ObjectLock, Retention, Timestamp};
+use types::{ForeignOrigin, ObjectLock, Retention, Timestamp, VersionId};
 
 use crate::error::map_store_error;
 use crate::events::publish_read;
 use crate::handler::S3Handler;
 use crate::object::{delete_marker_error, find, with_version};
 use crate::request::S3Request;
-use crate::request::authorization::{VersionTarget, is_allowed_on};
+use crate::request::authorization::{VersionTarget, is_allowed_on, look_up};
 use crate::request::early_document::EarlyDocument;
 use crate::response::S3Response;
 
@@ -26,10 +26,60 @@ pub(crate) fn check_new_lock(
         check_enabled(bucket)?;
     }
     // A foreign version keeps a retention that has expired.
-    check_in_future(lock.retention.filter(|_| req.foreign.is_none()), req.now)
+    check_in_future(lock.retention.filter(|_| req.foreign.is_none()), req.now)?;
+    let origin = req.foreign.as_ref().map(|it| it.origin);
+    check_max_retention(bucket, lock, origin, req)
 }
 
-fn check_enabled(bucket: &Bucket) -> Result<(), S3Error> {
+/// Checks the retention that a new version gets against the deployment's maximum.
+///
+/// A default retention that is too long fails the write, because the client relies on all of it.
+pub(crate) fn check_max_retention(
+    bucket: &Bucket,
+    lock: ObjectLock,
+    origin: Option<ForeignOrigin>,
+    req: &S3Request,
+) -> Result<(), S3Error> {
+    match (lock.retention, bucket.object_lock) {
+        (Some(retention), _) => req.guardrails().check_retention(retention, req.now),
+        (None, Some(config)) if origin != Some(ForeignOrigin::Import) => {
+            req.guardrails().check_default_retention(config)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks a change of retention against the deployment's maximum. A retention that exceeds it
+/// already may be repeated or shortened.
+///
+/// Returns the version for which the result holds, since another one may become current.
+pub(super) async fn check_retention_update(
+    handler: &S3Handler,
+    req: &S3Request,
+    (name, key, version): VersionTarget<'_>,
+    retention: Option<Retention>,
+) -> Result<Option<VersionId>, S3Error> {
+    let Some(new) = retention else {
+        return Ok(version);
+    };
+    let Err(error) = req.guardrails().check_retention(new, req.now) else {
+        return Ok(version);
+    };
+    match look_up(handler, req.bucket(name)?.id(), key, version).await? {
+        Some(found)
+            if found
+                .metadata
+                .lock
+                .retention
+                .is_some_and(|old| old.extends(new)) =>
+        {
+            Ok(Some(found.header.version))
+        }
+        _ => Err(error),
+    }
+}
+
+pub(super) fn check_enabled(bucket: &Bucket) -> Result<(), S3Error> {
     let missing = || S3Error::invalid_request("Bucket is missing Object Lock Configuration");
     bucket.object_lock.map(drop).ok_or_else(missing)
 }
@@ -151,11 +201,12 @@ pub(crate) async fn put(
         Some(EarlyDocument::Retention(retention)) => {
             check_in_future(retention, req.now)?;
             let target = (&op.bucket, &op.key, op.version);
+            let version = check_retention_update(handler, req, target, retention).await?;
             let change = RetentionChange {
                 retention,
                 bypass_governance: may_bypass_governance(handler, req, target).await?,
             };
-            store.set_retention(id, &op.key, op.version, change, Some(req.event_context()))
+            store.set_retention(id, &op.key, version, change, Some(req.event_context()))
         }
         Some(EarlyDocument::Tags(_)) | None => return Err(ErrorCode::InternalError.into()),
     };

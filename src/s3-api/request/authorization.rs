@@ -6,7 +6,7 @@ use crypto::EnvelopeKind;
 use iam::RequestContext;
 use s3_types::{CopyObject, Directive, ErrorCode, ForeignRequest, Op, S3Error, TagSet, key_arn};
 use store::StoredVersion;
-use types::{BucketId, BucketName, ObjectKey, ObjectLock, Timestamp, VersionId};
+use types::{BucketId, BucketName, ForeignOrigin, ObjectKey, ObjectLock, Timestamp, VersionId};
 
 use crate::error::map_store_error;
 use crate::handler::{S3Handler, find_upload};
@@ -126,7 +126,7 @@ async fn authorize_object_op(
         check_tagging_allowed(ctx, state, bucket, key)?;
     }
     let target = (bucket, key, foreign.map_or(op.version(), |it| it.version));
-    for action in additional_actions(op, foreign) {
+    for action in additional_actions(state, op, foreign) {
         authorize_version(handler, ctx, state, action, target).await?;
     }
     if let Some(foreign) = foreign {
@@ -154,6 +154,7 @@ async fn authorize_object_op(
 
 /// Returns the actions that an operation on an object requires besides its own.
 fn additional_actions(
+    state: &State,
     op: &Op,
     foreign: Option<&ForeignRequest>,
 ) -> impl Iterator<Item = Action> + use<> {
@@ -166,7 +167,9 @@ fn additional_actions(
     let required = [
         (
             Action::PutObjectRetention,
-            lock.retention.is_some() || changed.retention.is_some(),
+            lock.retention.is_some()
+                || changed.retention.is_some()
+                || foreign.is_some_and(|it| skips_default_retention(state, op, it)),
         ),
         (
             Action::PutObjectLegalHold,
@@ -179,6 +182,22 @@ fn additional_actions(
     required
         .into_iter()
         .filter_map(|(action, is_required)| is_required.then_some(action))
+}
+
+/// Returns whether a request imports a version into a bucket that has a default retention. An
+/// import keeps the lock that it had, so its sender chooses the retention.
+fn skips_default_retention(state: &State, op: &Op, foreign: &ForeignRequest) -> bool {
+    let default = || {
+        state
+            .buckets
+            .get(op.bucket()?.as_str())?
+            .object_lock?
+            .default_retention
+    };
+    foreign.origin == ForeignOrigin::Import
+        && !foreign.is_check
+        && matches!(op, Op::PutObject(_) | Op::CreateMultipartUpload(_))
+        && default().is_some()
 }
 
 /// Fails if a policy denies the ordinary operation that has the effect of a foreign write. MinIO's

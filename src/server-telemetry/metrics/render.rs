@@ -160,6 +160,19 @@ fn object_lock(page: &mut Page, snapshot: &MetricsSnapshot) {
         "Deletions and retention changes that bypassed GOVERNANCE retention.",
         snapshot.governance_bypasses,
     );
+    let guardrails = snapshot.guardrails;
+    page.gauge(
+        "sarsen_object_lock_max_retention_seconds",
+        "Longest retention that can be set, or 0 if there is no maximum.",
+        guardrails
+            .max_retention
+            .map_or(0, |it| u64::from(it.days()) * 86_400),
+    );
+    page.gauge(
+        "sarsen_public_access_blocked",
+        "1 if public access is blocked for all buckets.",
+        u64::from(guardrails.blocks_public_access),
+    );
 }
 
 fn certificate(page: &mut Page, snapshot: &MetricsSnapshot) {

@@ -77,6 +77,8 @@ pub struct MetricsSnapshot {
     pub lock_denials: u64,
     /// How many deletions and retention changes have bypassed GOVERNANCE retention on this node.
     pub governance_bypasses: u64,
+    /// The maximum retention and the public access block.
+    pub guardrails: iam::Guardrails,
     /// Number of slots that are migrating between pools or waiting to.
     pub slots_moving: usize,
     /// Whether this node is the Raft leader.

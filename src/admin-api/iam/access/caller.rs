@@ -44,6 +44,7 @@ pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> 
     let (locations, locations_truncated) = locations::list_for_caller(ctx).await?;
     let policies = simulator.policies().iter();
     let attached = policies.filter(|it| it.source == PolicySource::Identity);
+    let guardrails = ctx.requester.guardrails();
     Ok(CallerInfo {
         user: name.to_owned(),
         display_name: display_name.map_or(name, String::as_str).to_owned(),
@@ -57,6 +58,8 @@ pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> 
         locations,
         locations_truncated,
         key_lifetime_max_secs: federated_keys::lifetime_max_ms(ctx) / 1000,
+        max_retention: guardrails.max_retention.map(|it| it.to_string()),
+        blocks_public_access: guardrails.blocks_public_access,
         state_age_secs: ctx.cluster_state.staleness().as_secs(),
         has_quorum: !ctx.cluster_state.is_stalled(),
         deployment_id: ctx.state.deployment.clone(),

@@ -5,7 +5,9 @@ use serde_json::{Map, Value, json};
 use super::PolicyDocuments;
 use super::naive::{TestCaller, TestRequest};
 
-const ACTIONS: [&str; 11] = [
+const ACTIONS: [&str; 13] = [
+    "s3:ReplicateObject",
+    "s3:ListenBucketNotification",
     "s3:GetObject",
     "s3:PutObject",
     "s3:DeleteObject",
@@ -18,13 +20,15 @@ const ACTIONS: [&str; 11] = [
     "admin:GetUser",
     "sts:AssumeRole",
 ];
-const ACTION_PATTERNS: [&str; 9] = [
+const ACTION_PATTERNS: [&str; 11] = [
+    "s3:Replicate*",
     "s3:*",
     "S3:get*",
     "s3:?etObject",
     "s3:PutObject",
     "s3:PutObject*",
     "s3:List*",
+    "s3:Listen*",
     "s3:DeleteObject",
     "*",
     "admin:*",
@@ -186,7 +190,7 @@ impl Rng {
             "Action",
             self.below(8) == 0,
             match for_bucket {
-                true => json!(self.choose_many(&ACTION_PATTERNS[..3])),
+                true => json!(self.choose_many(&ACTION_PATTERNS[..4])),
                 false => json!(self.choose_many(&ACTION_PATTERNS)),
             },
         );

@@ -40,26 +40,54 @@ pub(super) fn is_authorized(documents: &PolicyDocuments, request: &TestRequest) 
         "s3:GetBucketPolicy",
         "s3:PutBucketPolicy",
     ];
+    let has = |action| {
+        let request = TestRequest {
+            action,
+            values: request.values.clone(),
+            ..*request
+        };
+        let policies = documents.user.iter();
+        let decisions = Vec::from_iter(policies.map(|it| evaluate(it, false, false, &request)));
+        decisions.contains(&Decision::Allow) && !decisions.contains(&Decision::Deny)
+    };
+    // Generated policies have either all admin actions or none.
+    let needs_name = is_privileged(request) && !has("admin:ConfigUpdate");
     let by_user = documents
         .user
         .iter()
-        .map(|policy| evaluate(policy, false, request));
+        .map(|policy| evaluate(policy, false, needs_name, request));
     let mut decisions: Vec<Decision> = by_user.collect();
     let by_bucket = documents
         .bucket
         .as_ref()
-        .map(|policy| evaluate(policy, true, request));
+        .map(|policy| evaluate(policy, true, false, request));
     let is_ignored = by_bucket == Some(Decision::Allow) && policy_actions.contains(&request.action);
     decisions.extend(by_bucket.filter(|_| !is_ignored));
     let is_allowed = decisions.contains(&Decision::Allow) && !decisions.contains(&Decision::Deny);
     let inline_allows = documents
         .inline
         .as_ref()
-        .is_none_or(|policy| evaluate(policy, false, request) == Decision::Allow);
+        .is_none_or(|policy| evaluate(policy, false, false, request) == Decision::Allow);
     (is_allowed || request.caller == TestCaller::Root) && inline_allows
 }
 
-fn evaluate(policy: &Value, for_bucket: bool, request: &TestRequest) -> Decision {
+fn is_privileged(request: &TestRequest) -> bool {
+    request.action.starts_with("s3:Replicate")
+}
+
+/// Returns whether an Allow that matches the request grants it (decision 0079).
+fn grants(statement: &Value, for_bucket: bool, needs_name: bool, request: &TestRequest) -> bool {
+    let listed = strings(&statement["Action"]);
+    let lists = |names: &[&str]| names.iter().any(|name| listed.contains(name));
+    match request.action {
+        "s3:ListenBucketNotification" => listed.is_empty() || lists(&["*", "s3:*", "s3:Listen*"]),
+        _ if !is_privileged(request) => true,
+        _ if for_bucket || listed.is_empty() => false,
+        _ => !needs_name || lists(&["s3:Replicate*"]),
+    }
+}
+
+fn evaluate(policy: &Value, for_bucket: bool, needs_name: bool, request: &TestRequest) -> Decision {
     let mut decision = Decision::NoMatch;
     for statement in list(&policy["Statement"]) {
         let applies = (!for_bucket
@@ -77,7 +105,7 @@ fn evaluate(policy: &Value, for_bucket: bool, request: &TestRequest) -> Decision
         if applies && statement["Effect"] == "Deny" {
             return Decision::Deny;
         }
-        if applies {
+        if applies && grants(statement, for_bucket, needs_name, request) {
             decision = Decision::Allow;
         }
     }

@@ -72,6 +72,7 @@ fn test_snapshot() -> MetricsSnapshot {
         keys_moved: 0,
         lock_denials: 0,
         governance_bypasses: 0,
+        guardrails: iam::Guardrails::default(),
         certificate_expiry_s: None,
         slots_moving: 0,
         is_leader: true,

@@ -1,0 +1,156 @@
+//! Restrictions on the whole deployment that no policy or bucket setting lifts (decision 0079).
+
+use auth::Policy;
+use cluster_state::State;
+use s3_types::{ErrorCode, S3Error};
+use types::{BucketName, ObjectLockConfig, Retention, RetentionPeriod, Timestamp};
+
+/// How far a time from another clock may be ahead of cluster time, as for request signatures.
+const CLOCK_SKEW_MAX_MS: u64 = 15 * 60 * 1000;
+
+/// Returns whether `time` exceeds `limit` by more than the 15 minutes by which clocks may differ.
+pub fn exceeds_clock_skew(time: Timestamp, limit: Timestamp) -> bool {
+    time.as_millis().saturating_sub(limit.as_millis()) > CLOCK_SKEW_MAX_MS
+}
+
+/// The settings `limits max_retention` and `limits block_public_access`. They apply to root too.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Guardrails {
+    /// The longest retention that can be set, counted from the time of the request.
+    pub max_retention: Option<RetentionPeriod>,
+    /// Whether all buckets act as if `BlockPublicPolicy` and `RestrictPublicBuckets` were on.
+    pub blocks_public_access: bool,
+}
+
+impl Guardrails {
+    /// Checks a retention that is set at `now`.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidRequest` if it exceeds the maximum. A replication source retries that error.
+    pub fn check_retention(self, retention: Retention, now: Timestamp) -> Result<(), S3Error> {
+        match self.max_retention {
+            Some(max) if exceeds_clock_skew(retention.until, max.end(now)) => {
+                Err(S3Error::invalid_request(format!(
+                    "The retention exceeds this deployment's maximum of {max}. Choose an earlier \
+                     date, or ask an administrator to raise `limits max_retention`."
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks a bucket's default retention, when it is set and whenever a version would get it.
+    ///
+    /// # Errors
+    ///
+    /// `InvalidRequest` if it exceeds the maximum.
+    pub fn check_default_retention(self, config: ObjectLockConfig) -> Result<(), S3Error> {
+        match (
+            config.default_retention.map(|it| it.period),
+            self.max_retention,
+        ) {
+            (Some(period), Some(max)) if !period.fits_in(max) => {
+                Err(S3Error::invalid_request(format!(
+                    "The bucket's default retention of {period} exceeds this deployment's maximum \
+                     of {max}. Shorten it, or ask an administrator to raise `limits max_retention`."
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks a new policy against the public access blocks of the deployment and of the bucket.
+    ///
+    /// # Errors
+    ///
+    /// `AccessDenied` if the policy is public and either block rejects that.
+    pub fn check_bucket_policy(
+        self,
+        state: &State,
+        name: &BucketName,
+        text: &str,
+    ) -> Result<(), S3Error> {
+        let bucket = state.buckets.get(name.as_str());
+        let block = bucket.and_then(|it| it.public_access_block);
+        let message = if self.blocks_public_access {
+            "The policy is public, and this deployment blocks public access. Restrict the policy, \
+             or ask an administrator to turn off `limits block_public_access`."
+        } else if block.is_some_and(|it| it.block_public_policy) {
+            "The policy is public, and the bucket's public access block has BlockPublicPolicy on. \
+             Restrict the policy or change the block."
+        } else {
+            return Ok(());
+        };
+        if Policy::parse_for_bucket(text, name).is_ok_and(|policy| policy.is_public()) {
+            return Err(S3Error::new(ErrorCode::AccessDenied, message));
+        }
+        Ok(())
+    }
+
+    /// Returns the guardrails for changes. A standby must store whatever its primary has accepted.
+    #[must_use]
+    pub fn for_changes(self, state: &State) -> Self {
+        if state.is_standby() {
+            Self::default()
+        } else {
+            self
+        }
+    }
+
+    /// Returns whether a public policy of this bucket must grant nothing to anonymous callers.
+    pub(crate) fn restricts_public_policy(self, state: &State, name: &BucketName) -> bool {
+        let bucket = state.buckets.get(name.as_str());
+        let block = bucket.and_then(|it| it.public_access_block);
+        self.blocks_public_access || block.is_some_and(|it| it.restrict_public_buckets)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{DefaultRetention, RetentionMode};
+
+    use super::*;
+
+    fn with_max(period: &str) -> Guardrails {
+        Guardrails {
+            max_retention: RetentionPeriod::parse(period),
+            ..Guardrails::default()
+        }
+    }
+
+    #[test]
+    fn retention_may_exceed_the_maximum_only_by_the_clock_skew() {
+        let now = Timestamp::from_millis(5);
+        for (excess_ms, expected) in [(CLOCK_SKEW_MAX_MS, true), (CLOCK_SKEW_MAX_MS + 1, false)] {
+            let retention = Retention {
+                mode: RetentionMode::Compliance,
+                until: Timestamp::from_millis(86_400_005 + excess_ms),
+            };
+            assert_eq!(
+                with_max("1d").check_retention(retention, now).is_ok(),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn default_retention_must_fit_in_leap_years_and_in_others() {
+        for (default, max, expected) in [
+            ("1y", "1y", true),
+            ("1y", "365d", false),
+            ("1y", "366d", true),
+            ("365d", "1y", true),
+            ("366d", "1y", false),
+            ("100y", "off", true),
+        ] {
+            let default_retention = Some(DefaultRetention {
+                mode: RetentionMode::Compliance,
+                period: RetentionPeriod::parse(default).unwrap(),
+            });
+            let result =
+                with_max(max).check_default_retention(ObjectLockConfig { default_retention });
+            assert_eq!(result.is_ok(), expected, "{default} in {max}");
+        }
+    }
+}
