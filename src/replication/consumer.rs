@@ -27,6 +27,8 @@ const BANDWIDTH_PER_KEY: u64 = 1 << 20;
 /// The size above which a new version is looked up at the target first, in case it is a duplicate.
 const LOOKUP_SIZE_MIN: u64 = 1 << 20;
 const LATER_NULL_VERSION: &str = "the target has a later null version of the key";
+const PROTECTED_NULL_VERSION: &str =
+    "the target has another null version of the key, and the rule does not replicate deletions";
 
 impl QueueConsumer for Link {
     fn limits(&self) -> DeliveryLimits {
@@ -302,10 +304,15 @@ impl Link {
         }
         let (id, mut sent) = (header.version.to_string(), 0);
         let replaces_later = may_replace_later(source.version(), source.target);
-        if id == NULL_VERSION && !replaces_later {
-            self.check_null_replaceable(key, header.modified).await?;
-        }
+        let is_protected = id == NULL_VERSION
+            && !replaces_later
+            && self
+                .has_protected_null_version(key, header.modified)
+                .await?;
         if source.version().is_marker() {
+            if is_protected {
+                return Err(Failure::Rejected(PROTECTED_NULL_VERSION.to_owned()));
+            }
             let marker = ForeignVersion {
                 replaces_later,
                 is_replica: !self.is_standby,
@@ -315,22 +322,25 @@ impl Link {
                 .put_delete_marker(&marker, kind)
                 .await?;
         } else {
-            sent = self.send_object(source, cause, replaces_later).await?;
+            sent = self.send_object(source, cause, is_protected).await?;
         }
         self.count_success(source.key, &id, sent);
         Ok(String::new())
     }
 
     /// Sends a version that is no delete marker. Returns the number of bytes that were uploaded.
+    ///
+    /// If `is_protected`, the target has data with this version ID that must not be replaced.
     async fn send_object(
         &self,
         source: Source<'_>,
         cause: Cause,
-        replaces_later: bool,
+        is_protected: bool,
     ) -> Result<u64, Failure> {
         let (header, remote) = (&source.found.header, self.remote_key(source.key.as_str()));
         let (version, plaintext) = self.export(source).await?;
         let is_null = version.id == NULL_VERSION;
+        let replaces_later = may_replace_later(source.version(), source.target);
         let is_stored = async || {
             let stored = remote.head(Some(&version.id)).await?;
             Ok::<_, Failure>(stored.is_some_and(|it| {
@@ -342,9 +352,13 @@ impl Link {
             }))
         };
         let is_likely_new = cause == Cause::Created
+            && !is_protected
             && (header.size < LOOKUP_SIZE_MIN || is_null && source.attempts == 0);
         let needs_upload = is_likely_new || !is_stored().await?;
         if needs_upload {
+            if is_protected {
+                return Err(Failure::Rejected(PROTECTED_NULL_VERSION.to_owned()));
+            }
             // Its deletion at the other site of a pair may be on its way here.
             if cause == Cause::Changed && source.was_delivered() && !self.is_standby {
                 return Err(Failure::Rejected(
@@ -374,13 +388,20 @@ impl Link {
         Ok(if needs_upload { header.size } else { 0 })
     }
 
-    /// Fails if the target has a later null version, which MinIO would overwrite.
-    async fn check_null_replaceable(&self, key: &str, modified: Timestamp) -> Result<(), Failure> {
-        let stored = self.remote_key(key).head(Some(NULL_VERSION)).await?;
-        if stored.and_then(|it| it.last_modified()) > Some(modified) {
+    /// Returns whether the target has a null version that the rule may not replace, because that
+    /// would delete it. Fails if that version is the later one, which MinIO would overwrite.
+    async fn has_protected_null_version(
+        &self,
+        key: &str,
+        modified: Timestamp,
+    ) -> Result<bool, Failure> {
+        let Some(stored) = self.remote_key(key).head(Some(NULL_VERSION)).await? else {
+            return Ok(false);
+        };
+        if stored.last_modified() > Some(modified) {
             return Err(Failure::Rejected(LATER_NULL_VERSION.to_owned()));
         }
-        Ok(())
+        Ok(!self.is_standby && !self.replicates_deletes(Some(key)))
     }
 
     /// Sends the tags and lock. The source has authorized any weakening of the retention already.
