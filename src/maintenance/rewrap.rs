@@ -70,6 +70,8 @@ enum Error {
     Random,
     #[error("cannot change the encryption mode of an incomplete multipart upload")]
     OpenUpload,
+    #[error("cannot move a version to another master key while object lock protects it")]
+    Locked,
     #[error(
         "waiting for nodes that may not know of the job and may still write with old keys: {0}"
     )]
@@ -426,6 +428,14 @@ impl Rewrapper {
         let (Some((old, kind, kek)), Some(old_key)) = (plan.await?, &outcome.key) else {
             return Ok(());
         };
+        // The holder of another key could destroy it, and with it the version. Jobs without a
+        // definition only follow the nodes' key configuration, which no API can change.
+        if spec.batch.is_some()
+            && kind.key().is_some_and(|new| new.master != old_key.master)
+            && metadata.lock.is_active(self.cluster_state.now())
+        {
+            return Err(Error::Locked);
+        }
         let context = metadata.encryption_context(store.deployment(), bucket, &key);
         let data_key =
             old.unwrap_key(&self.keyring.unwrap_key(bucket, old_key).await?, &context)?;
