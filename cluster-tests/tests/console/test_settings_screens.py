@@ -39,6 +39,16 @@ def test_setting_is_validated_saved_and_restored(server, console):
     assert "stale_uploads_expiry=48h" in export_settings(server)
 
 
+def test_public_access_block_of_the_deployment_is_shown_on_buckets(server, console):
+    console.click("Settings", "link")
+    console.field("block_public_access").select_option("on")
+    console.region("Limits").get_by_role("button", name="Save").click()
+    console.expect_text("Settings saved")
+    console.goto(f"/bucket/access?bucket={server.bucket()}")
+    console.expect_text("blocked public access to all buckets")
+    expect(console.page.get_by_role("button", name="Add public prefix")).to_be_disabled()
+
+
 @pytest.mark.slow
 def test_editing_a_webhook_keeps_its_secret(server, console):
     console.goto("/settings/audit")

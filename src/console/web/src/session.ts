@@ -27,6 +27,9 @@ export interface Session {
   actions: string[];
   locations: LocationAccess[];
   keyLifetimeMaxSecs: number;
+  /** The longest retention that the deployment accepts, such as `90d`. */
+  maxRetention: string | null;
+  blocksPublicAccess: boolean;
   stateAgeSecs: number;
   hasQuorum: boolean;
   deploymentId: string;

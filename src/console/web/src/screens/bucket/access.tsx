@@ -2,7 +2,7 @@ import { Globe, Lock, Trash2 } from "lucide-preact";
 import { admin } from "../../api/client";
 import { visible } from "../../format";
 import { href } from "../../router";
-import { type LocationAccess, may, s3Endpoint } from "../../session";
+import { type LocationAccess, may, s3Endpoint, session } from "../../session";
 import {
   Async,
   Badge,
@@ -67,6 +67,7 @@ function describeScope({ resource, prefixes }: PublicRule): string {
 }
 
 function PublicRules({ bucket, policy }: { bucket: string; policy: Policy }) {
+  const isBlocked = session.value?.blocksPublicAccess;
   const remove = (rule: PublicRule) =>
     confirmAction({
       title: "Remove this rule?",
@@ -81,11 +82,18 @@ function PublicRules({ bucket, policy }: { bucket: string; policy: Policy }) {
         <h2>Public access</h2>
         <Button
           icon={Globe}
+          disabled={isBlocked}
           onClick={() => openDialog(<PublicPrefixDialog bucket={bucket} policy={policy} />)}
         >
           Add public prefix
         </Button>
       </div>
+      {isBlocked && (
+        <Notice tone="warning">
+          An administrator has blocked public access to all buckets. Public rules grant nothing to
+          anonymous callers.
+        </Notice>
+      )}
       <Table
         label="Public access"
         rows={listPublicRules(policy)}

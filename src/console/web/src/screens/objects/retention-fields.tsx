@@ -1,5 +1,6 @@
 /** The inputs of a retention, for a version or as the default of a bucket. */
 import type { RetentionRule } from "../../api/lock";
+import { session } from "../../session";
 import { Notice, Select, TextField } from "../../ui";
 
 export const MODE_NAMES: Record<string, string> = {
@@ -22,6 +23,7 @@ export function RetentionFields({
   rule: RetentionRule;
   onChange: (rule: RetentionRule) => void;
 }) {
+  const maximum = session.value?.maxRetention;
   const bind = (name: keyof RetentionRule) => ({
     value: rule[name],
     onChange: (value: string) => onChange({ ...rule, [name]: value }),
@@ -33,6 +35,7 @@ export function RetentionFields({
         <>
           <TextField
             label="Retention period"
+            hint={maximum ? `This deployment allows at most ${maximum}.` : undefined}
             type="number"
             required
             min={1}

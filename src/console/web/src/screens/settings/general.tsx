@@ -1,4 +1,5 @@
 import { useState } from "preact/hooks";
+import { loadSession } from "../../session";
 import { Async, Form, useQuery } from "../../ui";
 import { Intro, Panel, capitalize } from "../common/layout";
 import {
@@ -63,6 +64,8 @@ function SectionForm({ help, section }: { help: Help; section: Section }) {
   const save = async () => {
     await saveSection(section.name, changes);
     setChanges({});
+    // Other screens show the limits that the session reports.
+    if (section.name === "limits") await loadSession();
   };
   return (
     <Form
