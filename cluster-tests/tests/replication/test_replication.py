@@ -10,6 +10,7 @@ from harness import KIB, PASSWORD, SECRET, Server, assert_error, body, free_port
 from harness.cluster.event_faults import EventFaults, WebhookConsumer
 from harness.encryption import connect, new_tls_server, sse_c_params
 from harness.events import Receiver
+from harness.foreign import Foreign, at
 from harness.iam import new_policy, new_user, statement
 from harness.lifecycle import EXPIRY_SECONDS, PAST, SHORT_DAY, put_rules, rule
 from harness.metrics import MetricsPage
@@ -250,7 +251,10 @@ def test_invalid_targets_and_rules_are_rejected(source, target, sites):
 def test_denied_version_is_failed_until_the_credential_is_replaced(source, target, sites):
     (s3, bucket), (_, replica) = sites
     mc = site_client(source)
-    policy = new_policy(target, statement("Allow", ["s3:*"], "*"), statement("Deny", ["s3:PutObject"], "*/denied"))
+    url = remote_url(target, replica, new_user(target, "readwrite")[0], SECRET)
+    mc.assert_fails("do not grant s3:ReplicateObject", "replicate", "add", f"site/{bucket}", "--remote-bucket", url)
+    allow = statement("Allow", ["s3:*", "s3:Replicate*"], "*")
+    policy = new_policy(target, allow, statement("Deny", ["s3:PutObject"], "*/denied"))
     url = remote_url(target, replica, new_user(target, policy)[0], SECRET)
     mc("replicate", "add", f"site/{bucket}", "--id=a", "--remote-bucket", url)
     denied, allowed = put_version(s3, bucket, "denied"), put_version(s3, bucket, "allowed")
@@ -260,6 +264,19 @@ def test_denied_version_is_failed_until_the_credential_is_replaced(source, targe
     mc("replicate", "update", f"site/{bucket}", "--id=a", "--remote-bucket", remote_url(target, replica))
     wait_for_status(s3, denied, "COMPLETED")
     assert mc("replicate", "backlog", f"site/{bucket}") == ""
+
+
+@pytest.mark.parametrize(
+    ("changes", "status", "kept"), [("delete-marker", "FAILED", b"old"), ("delete", "COMPLETED", b"new")]
+)
+def test_null_replica_is_replaced_only_if_deletions_replicate(source, target, sites, changes, status, kept):
+    (s3, bucket), (remote, replica) = sites
+    add_rule(source, bucket, target, replica, f"--replicate=existing-objects,{changes}")
+    for year, data, expected in [(2020, b"old", "COMPLETED"), (2021, b"new", status)]:
+        version = Foreign(source, bucket, at(0, year), "null", replica=False)
+        assert version.send("PUT", {"x-minio-source-mtime": version.mtime}, data)[0] == 200
+        wait_for_status(s3, version.params, expected)
+    assert remote.get_object(Bucket=replica, Key="k")["Body"].read() == kept
 
 
 def test_target_certificate_is_verified_and_sse_c_is_failed():

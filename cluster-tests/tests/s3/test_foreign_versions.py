@@ -1,13 +1,12 @@
 """Inbound replication and imports: requests in MinIO's replication protocol."""
 
 import re
-import uuid
 from datetime import UTC, datetime
 
 import pytest
 
 from harness import MIB, assert_error, body, sign, wait_until
-from harness.foreign import replication_user
+from harness.foreign import ETAG, Foreign, at, replication_user, retention, tags
 from harness.iam import SECRET, new_policy, new_user, statement
 from harness.lifecycle import EXPIRY_SECONDS, put_rules, rule
 from harness.object_lock import assert_protected, locked_bucket
@@ -15,56 +14,8 @@ from harness.s3 import get_tags, list_keys, put, versioned_bucket
 
 pytestmark = pytest.mark.also_on_cluster
 
-ETAG = "0123456789abcdef0123456789abcdef"
 SSE = "x-amz-server-side-encryption"
-
-
-def at(nanos, year=2020):
-    return f"{year}-01-02T03:04:05.{nanos:09}Z"
-
-
-class Foreign:
-    """Sends the requests that replicate one version."""
-
-    def __init__(self, server, bucket, mtime, version=None, key="k", replica=True, **credentials):
-        self.server, self.path, self.mtime, self.credentials = server, f"/{bucket}/{key}", mtime, credentials
-        self.id = version or str(uuid.uuid4())
-        self.params = {"Bucket": bucket, "Key": key, "VersionId": self.id}
-        self.headers = {"x-minio-source-replication-request": "true"}
-        if replica:
-            self.headers["x-amz-replication-status"] = "REPLICA"
-
-    def send(self, method, headers, payload=b"", query=None):
-        query, headers = query or f"versionId={self.id}", {**self.headers, **headers}
-        return self.server.signed_request(
-            method, self.path, headers=headers, payload=payload, query=query, **self.credentials
-        )
-
-    def put(self, data=b"kept", headers=()):
-        identity = {"x-minio-source-mtime": self.mtime, "x-minio-source-etag": ETAG}
-        return self.send("PUT", {**identity, **dict(headers)}, data)[0]
-
-    def update(self, headers):
-        copy = {"x-amz-copy-source": f"{self.path}?versionId={self.id}", "x-amz-tagging-directive": "REPLACE"}
-        return self.put(b"", {**copy, **headers})
-
-    def mark(self):
-        return self.send("DELETE", {"x-minio-source-deletemarker": "true", "x-minio-source-mtime": self.mtime})[0]
-
-    def remove(self, headers=()):
-        return self.send("DELETE", dict(headers))[0]
-
-
-def tags(text, time):
-    return {"x-amz-tagging": text, "x-minio-source-replication-tagging-timestamp": time}
-
-
-def retention(mode, until, time):
-    return {
-        "x-amz-object-lock-mode": mode,
-        "x-amz-object-lock-retain-until-date": until,
-        "x-minio-source-replication-retention-timestamp": time,
-    }
+ALLOW_ALL = statement("Allow", ["s3:*", "s3:Replicate*"], "*")
 
 
 def paged_ids(s3, bucket):
@@ -204,7 +155,8 @@ def credentials_with(server, *statements):
 
 def test_only_the_governance_retention_of_a_replica_yields_without_the_bypass_permission(server):
     bucket = locked_bucket(server)
-    allow, deny = statement("Allow", "s3:*Object*", "*"), statement("Deny", "s3:BypassGovernanceRetention", "*")
+    allow = statement("Allow", ["s3:*Object*", "s3:ReplicateObject"], "*")
+    deny = statement("Deny", "s3:BypassGovernanceRetention", "*")
     for replica, statements, status in [(False, [allow], 403), (True, [allow], 200), (True, [allow, deny], 403)]:
         version = Foreign(server, bucket, at(0), replica=replica, **credentials_with(server, *statements))
         assert version.put(headers=retention("GOVERNANCE", at(0, 2200), at(1))) == 200
@@ -217,7 +169,7 @@ def test_deny_of_the_ordinary_operation_applies(server):
     bucket = versioned_bucket(server, s3)
     is_kept = {"StringEquals": {"s3:ExistingObjectTag/keep": "true"}}
     deny = statement("Deny", ["s3:DeleteObjectVersion", "s3:DeleteObjectTagging"], "*", Condition=is_kept)
-    credentials = credentials_with(server, statement("Allow", "s3:*", "*"), deny)
+    credentials = credentials_with(server, ALLOW_ALL, deny)
     for key, expected in [("true", [403, 403, 403, 403]), ("false", [200, 200, 204, 204])]:
         version, newer = (Foreign(server, bucket, at(0, year), "null", key, **credentials) for year in (2020, 2021))
         assert version.put(headers=tags(f"keep={key}", at(1))) == 200
@@ -265,7 +217,7 @@ def test_delete_marker_that_is_repeated_with_a_later_time_is_removed(server):
     bucket = versioned_bucket(server, server.client())
     marker, version = Foreign(server, bucket, at(2)), Foreign(server, bucket, at(1))
     assert (marker.mark(), version.put()) == (204, 200)
-    policy = new_policy(server, statement("Allow", ["s3:*"], "*"), statement("Deny", ["s3:DeleteObjectVersion"], "*"))
+    policy = new_policy(server, ALLOW_ALL, statement("Deny", ["s3:DeleteObjectVersion"], "*"))
     appender = Foreign(server, bucket, at(1, 2021), marker.id, user=new_user(server, policy)[0], secret=SECRET)
     assert (appender.mark(), Foreign(server, bucket, at(1, 2019), marker.id).mark()) == (403, 409)
     assert [Foreign(server, bucket, at(1, 2021), it.id).mark() for it in (marker, version)] == [204, 409]
