@@ -191,12 +191,12 @@ impl PolicySet {
         self.decide(caller, action, resource, context, None).is_ok()
     }
 
-    /// Returns whether the user's policies must name `action` to grant it.
+    /// Returns whether `policies`, of a user or of a credential, must name `action` to grant it.
     ///
-    /// That holds for a privileged action, unless the user is an administrator who could obtain it
-    /// anyway.
+    /// That holds for a privileged action, unless they are those of an administrator, who could
+    /// obtain it anyway.
     pub fn requires_name(
-        &self,
+        policies: &[Arc<Policy>],
         user: Option<&str>,
         action: Action,
         context: &ConditionValues,
@@ -206,7 +206,7 @@ impl PolicySet {
         }
         let is_allowed = |action| {
             let request = AccessRequest::new(user, action, &Resource::Service, context);
-            evaluate_all(self.user.iter().map(Arc::as_ref), &request) == Some(Effect::Allow)
+            evaluate_all(policies.iter().map(Arc::as_ref), &request) == Some(Effect::Allow)
         };
         !is_allowed(Action::AttachUserOrGroupPolicy) && !is_allowed(Action::ConfigUpdate)
     }
@@ -223,15 +223,15 @@ impl PolicySet {
         if is_root && self.inline.is_none() {
             return Ok(());
         }
-        let requires_name = self.requires_name(user, action, context);
+        let requires_name = Self::requires_name(&self.user, user, action, context);
+        let inline_requires_name =
+            Self::requires_name(self.inline.as_slice(), user, action, context);
         let mut request = AccessRequest::new(user, action, resource, context);
         request.requires_name = requires_name;
         let user_effect = evaluate_all(self.user.iter().map(Arc::as_ref), &request);
         if action.is_privileged() && user.is_some() && user_effect.is_none() {
             return Err(Denied::Unprivileged(action));
         }
-        // The other policies can only take a privileged action away.
-        request.requires_name = false;
         let bucket_effect = evaluate_all(self.bucket.as_deref(), &request);
         let bucket_effect = bucket_effect
             .filter(|effect| *effect == Effect::Deny || !BUCKET_POLICY_ACTIONS.contains(&action));
@@ -241,11 +241,15 @@ impl PolicySet {
             (None, None) => default_effect == Some(Effect::Allow),
             _ => true,
         };
-        let allows = |key: &Arc<Policy>| evaluate_all([&**key], &request) == Some(Effect::Allow);
-        if owner_allowed && self.inline.as_ref().is_none_or(allows) {
-            Ok(())
-        } else {
-            Err(Denied::ByPolicy)
+        request.requires_name = inline_requires_name;
+        match &self.inline {
+            _ if !owner_allowed => Err(Denied::ByPolicy),
+            None => Ok(()),
+            Some(inline) => match evaluate_all([&**inline], &request) {
+                Some(Effect::Allow) => Ok(()),
+                None if inline_requires_name => Err(Denied::Unprivileged(action)),
+                _ => Err(Denied::ByPolicy),
+            },
         }
     }
 }

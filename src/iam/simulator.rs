@@ -224,19 +224,22 @@ impl AccessSimulator {
         Ok(())
     }
 
-    /// Returns whether the user's policies must name `action` to grant it.
-    pub fn requires_name(&self, action: Action, context: &ConditionValues) -> bool {
-        let attached = self.policies.iter().filter(|it| {
-            matches!(
-                it.source,
-                PolicySource::Identity | PolicySource::DisabledGroup
-            )
-        });
-        let policy_set = PolicySet {
-            user: attached.filter_map(|it| it.parsed.clone()).collect(),
-            ..PolicySet::default()
+    /// Returns whether a policy from `source` must name `action` to grant it.
+    pub fn requires_name(
+        &self,
+        source: PolicySource,
+        action: Action,
+        context: &ConditionValues,
+    ) -> bool {
+        let is_evaluated_together = |policy: &&AppliedPolicy| match policy.source {
+            PolicySource::DisabledGroup => source == PolicySource::Identity,
+            other => other == source,
         };
-        policy_set.requires_name(self.user(), action, context)
+        let policies = self.policies.iter().filter(is_evaluated_together);
+        let policies: Vec<_> = policies
+            .filter_map(|policy| policy.parsed.clone())
+            .collect();
+        PolicySet::requires_name(&policies, self.user(), action, context)
     }
 
     /// Returns whether the request would be allowed. Select the resource's bucket first.

@@ -44,7 +44,8 @@ def test_tenant_cannot_obtain_the_replication_actions(server):
     actions = ["s3:*", "s3:ReplicateObject", "s3:ReplicateDelete"]
     s3.put_bucket_policy(Bucket=bucket, Policy=public_policy(bucket, actions))
     key = new_service_account(admin(server, name, SECRET), policy=policy(statement("Allow", actions, "*")))
-    for user, secret in [(name, SECRET), key]:
+    root_key = new_service_account(admin(server), policy=policy(statement("Allow", ["s3:*"], "*")))
+    for user, secret in [root_key, key, (name, SECRET)]:
         version = Foreign(server, bucket, at(0), user=user, secret=secret)
         assert [version.put(), version.mark(), version.remove()] == [403] * 3
         assert b"must name it" in version.send("PUT", {})[2]

@@ -156,7 +156,8 @@ mod tests {
         let bucket = Arc::new(Policy::parse_for_bucket(&text, &bucket()).unwrap());
         for (user, inline, expected) in [
             ("s3:*", "s3:Replicate* admin:*", ""),
-            ("s3:Replicate*", "s3:*", REPLICATE),
+            ("s3:Replicate*", "s3:Replicate*", REPLICATE),
+            ("s3:Replicate*", "s3:*", ""),
             ("s3:Replicate*", "s3:PutObject", ""),
         ] {
             let policies = PolicySet {

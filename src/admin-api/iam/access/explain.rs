@@ -35,11 +35,10 @@ pub(super) async fn explain(ctx: &AdminContext) -> Result<Explanation, S3Error> 
     apply_drafts(&mut simulator, &body, &request)?;
     let allowed = request.is_allowed(&simulator);
     let mut is_complete = request.context.overruns() == 0;
-    let requires_name = simulator.requires_name(request.action, &request.context);
     let mut traces = Vec::new();
     for policy in simulator.policies() {
         ctx.requester.yield_if_busy().await;
-        match trace_policy(policy, &simulator, &request, requires_name, ctx) {
+        match trace_policy(policy, &simulator, &request, ctx) {
             Some(statements) => traces.push((policy, statements)),
             None => is_complete = false,
         }
@@ -65,7 +64,7 @@ pub(super) async fn explain(ctx: &AdminContext) -> Result<Explanation, S3Error> 
     let owner = simulator.owner.as_ref();
     let user = owner.map_or("", |owner| owner.user().unwrap_or(ctx.root_access_key()));
     let mut summary = summarize(reason, request.action, &statements);
-    if reason == DecisionReason::ImplicitDeny && requires_name {
+    if !allowed && reason != DecisionReason::ExplicitDeny && request.action.is_privileged() {
         summary = format!("{summary} {}", request.action.privilege_hint());
     } else if !allowed && owner.is_none() && ctx.requester.guardrails().blocks_public_access {
         summary.push_str(" Public policies do not apply: `limits block_public_access` is on.");
@@ -133,7 +132,6 @@ fn trace_policy(
     policy: &AppliedPolicy,
     simulator: &AccessSimulator,
     request: &SimulatedRequest,
-    requires_name: bool,
     ctx: &AdminContext,
 ) -> Option<Vec<StatementTrace>> {
     let (parsed, text) = (policy.parsed.as_ref()?, policy.text(&ctx.state)?);
@@ -152,11 +150,14 @@ fn trace_policy(
             }
         }
     }
+    let requires_name = simulator.requires_name(policy.source, request.action, &request.context);
     for statement in &mut statements {
         let cannot_grant = match policy.source {
             PolicySource::Bucket => BUCKET_POLICY_ACTIONS.contains(&request.action),
-            PolicySource::Identity => requires_name && !statement.names_action,
-            PolicySource::DisabledGroup | PolicySource::Inline => false,
+            PolicySource::Identity | PolicySource::Inline => {
+                requires_name && !statement.names_action
+            }
+            PolicySource::DisabledGroup => false,
         };
         if statement.effect == Effect::Allow && cannot_grant {
             statement.mismatch = Some(Mismatch::Action);

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use serde_json::Value;
 
 use super::PolicyDocuments;
+use crate::policy::PolicyKind;
 
 /// The caller of a generated request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,34 +41,44 @@ pub(super) fn is_authorized(documents: &PolicyDocuments, request: &TestRequest) 
         "s3:GetBucketPolicy",
         "s3:PutBucketPolicy",
     ];
-    let has = |action| {
+    let needs_name = |policies: &[Value]| {
+        let is_privileged = is_privileged(request);
         let request = TestRequest {
-            action,
+            // Generated policies have either all admin actions or none.
+            action: "admin:ConfigUpdate",
             values: request.values.clone(),
             ..*request
         };
-        let policies = documents.user.iter();
-        let decisions = Vec::from_iter(policies.map(|it| evaluate(it, false, false, &request)));
-        decisions.contains(&Decision::Allow) && !decisions.contains(&Decision::Deny)
+        let policies = policies.iter();
+        let decisions =
+            Vec::from_iter(policies.map(|it| evaluate(it, PolicyKind::Identity, false, &request)));
+        is_privileged
+            && (!decisions.contains(&Decision::Allow) || decisions.contains(&Decision::Deny))
     };
-    // Generated policies have either all admin actions or none.
-    let needs_name = is_privileged(request) && !has("admin:ConfigUpdate");
-    let by_user = documents
-        .user
-        .iter()
-        .map(|policy| evaluate(policy, false, needs_name, request));
+    let by_user = documents.user.iter().map(|policy| {
+        evaluate(
+            policy,
+            PolicyKind::Identity,
+            needs_name(&documents.user),
+            request,
+        )
+    });
     let mut decisions: Vec<Decision> = by_user.collect();
     let by_bucket = documents
         .bucket
         .as_ref()
-        .map(|policy| evaluate(policy, true, false, request));
+        .map(|policy| evaluate(policy, PolicyKind::Bucket, false, request));
     let is_ignored = by_bucket == Some(Decision::Allow) && policy_actions.contains(&request.action);
     decisions.extend(by_bucket.filter(|_| !is_ignored));
     let is_allowed = decisions.contains(&Decision::Allow) && !decisions.contains(&Decision::Deny);
-    let inline_allows = documents
-        .inline
-        .as_ref()
-        .is_none_or(|policy| evaluate(policy, false, false, request) == Decision::Allow);
+    let inline_allows = documents.inline.as_ref().is_none_or(|policy| {
+        evaluate(
+            policy,
+            PolicyKind::Identity,
+            needs_name(documents.inline.as_slice()),
+            request,
+        ) == Decision::Allow
+    });
     (is_allowed || request.caller == TestCaller::Root) && inline_allows
 }
 
@@ -76,18 +87,19 @@ fn is_privileged(request: &TestRequest) -> bool {
 }
 
 /// Returns whether an Allow that matches the request grants it (decision 0079).
-fn grants(statement: &Value, for_bucket: bool, needs_name: bool, request: &TestRequest) -> bool {
+fn grants(statement: &Value, kind: PolicyKind, needs_name: bool, request: &TestRequest) -> bool {
     let listed = strings(&statement["Action"]);
     let lists = |names: &[&str]| names.iter().any(|name| listed.contains(name));
     match request.action {
         "s3:ListenBucketNotification" => listed.is_empty() || lists(&["*", "s3:*", "s3:Listen*"]),
         _ if !is_privileged(request) => true,
-        _ if for_bucket || listed.is_empty() => false,
+        _ if kind == PolicyKind::Bucket || listed.is_empty() => false,
         _ => !needs_name || lists(&["s3:Replicate*"]),
     }
 }
 
-fn evaluate(policy: &Value, for_bucket: bool, needs_name: bool, request: &TestRequest) -> Decision {
+fn evaluate(policy: &Value, kind: PolicyKind, needs_name: bool, request: &TestRequest) -> Decision {
+    let for_bucket = kind == PolicyKind::Bucket;
     let mut decision = Decision::NoMatch;
     for statement in list(&policy["Statement"]) {
         let applies = (!for_bucket
@@ -105,7 +117,7 @@ fn evaluate(policy: &Value, for_bucket: bool, needs_name: bool, request: &TestRe
         if applies && statement["Effect"] == "Deny" {
             return Decision::Deny;
         }
-        if applies && grants(statement, for_bucket, needs_name, request) {
+        if applies && grants(statement, kind, needs_name, request) {
             decision = Decision::Allow;
         }
     }
