@@ -46,6 +46,7 @@ pub mod replication;
 pub mod service;
 pub mod speed_test;
 pub mod standby;
+pub mod tenants;
 pub mod update;
 
 use serde::de::DeserializeOwned;

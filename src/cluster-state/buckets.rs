@@ -388,6 +388,7 @@ impl State {
         let is_on_standby = bucket.standby_target().is_some();
         drop(bucket);
         if empty {
+            self.retain_quota(name);
             self.buckets.remove(name);
             if let Some(site) = self.sites.standby.as_mut().filter(|_| is_on_standby) {
                 site.deleted_buckets.insert(name.to_owned());

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use admin_types::tenants::{RateLimit, Scope};
 use auth::SessionKey;
 use drive::FormatLevel;
 use rollout::RolloutState;
@@ -225,6 +226,15 @@ pub enum Command {
     SetRollouts(Box<RolloutState>),
     /// Changes the primary or the standby site.
     Sites(SiteChange),
+    /// Sets or removes the rate limit of a user or bucket.
+    SetRateLimit {
+        /// Whether `name` is a user or a bucket.
+        scope: Scope,
+        /// The name, or `*` for the default.
+        name: String,
+        /// `None` removes the entry.
+        limit: Option<RateLimit>,
+    },
     /// Raises the format level; see
     /// [`ClusterState::raise_format_level`](crate::ClusterState::raise_format_level).
     #[non_exhaustive]
@@ -297,6 +307,7 @@ impl Command {
             | Self::SetNodeCa(_)
             | Self::SetRollouts(_)
             | Self::Sites(_)
+            | Self::SetRateLimit { .. }
             | Self::RaiseFormatLevel { .. }
             | Self::AddSessionKey { .. } => self,
         }

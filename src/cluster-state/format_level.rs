@@ -74,6 +74,7 @@ impl Command {
             Self::CreateBucketWithLock { .. } => FormatLevel::OBJECT_LOCK,
             Self::CreateBucketWithId { .. } => FormatLevel::RANDOM_IDS,
             Self::Sites(_) => FormatLevel::STANDBY,
+            Self::SetRateLimit { .. } => FormatLevel::TENANTS,
             Self::Pools(
                 PoolChange::Expand { .. }
                 | PoolChange::Drain { .. }

@@ -188,6 +188,17 @@ fn object_quota_applies_and_outlasts_a_change_of_the_size_limit() {
 }
 
 #[test]
+fn rate_limits_and_retained_quotas_keep_their_fields() {
+    let mut state = apply_commands(6000, include_str!("golden/format-8/tenants.jsonl"));
+    state
+        .finish_bucket_deletion("gone", 9000, true, None)
+        .unwrap();
+    let expected = r#"{"retained_quotas":[{"bucket":"gone","bytes":5,"objects":6}],
+        "rate_limits":{"users":{"ann":{"requests":1,"bandwidth":2}},"buckets":{"*":{}}}}"#;
+    assert_preserves(&state, expected);
+}
+
+#[test]
 fn ldap_commands_of_level_7_apply_without_losing_a_field() {
     let state = apply_commands(6000, include_str!("golden/format-8/ldap.jsonl"));
     let users = &state.identities.users;

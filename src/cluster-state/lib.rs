@@ -71,6 +71,7 @@ mod record_cipher;
 mod recovery;
 mod replication;
 mod request_handler;
+mod retained_quotas;
 mod root;
 mod secret;
 mod session_keys;
@@ -118,6 +119,7 @@ pub use replication::{
     ActiveRule, MissedChanges, RemoteTarget, Replication, ReplicationChange, Resync, STANDBY_ARN,
     Scan, TargetConfig,
 };
+pub use retained_quotas::RetainedQuota;
 pub use root::RootVotes;
 pub use secret::{ClusterSecret, Share};
 pub use session_keys::SessionKeys;

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_types::tenants::{RateLimit, RateLimits, Scope};
 use drive::FormatLevel;
 use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,7 @@ use crate::indexed_map::IndexedMap;
 use crate::keys::MasterKeyState;
 use crate::node_ca::NodeCa;
 use crate::pools::Pools;
+use crate::retained_quotas::RetainedQuota;
 use crate::root::RootVotes;
 use crate::session_keys::SessionKeys;
 use crate::settings::Settings;
@@ -156,6 +158,12 @@ pub struct State {
     /// The primary or standby site.
     #[serde(default, skip_serializing_if = "Sites::is_initial")]
     pub sites: Sites,
+    /// The rate limits of users and buckets.
+    #[serde(default, skip_serializing_if = "RateLimits::is_empty")]
+    pub rate_limits: Shared<RateLimits>,
+    /// The quotas of deleted buckets, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retained_quotas: Shared<Vec<RetainedQuota>>,
 }
 
 impl State {
@@ -241,6 +249,9 @@ impl State {
             Command::SetNodeCa(next) => self.node_ca.advance_to(next)?,
             Command::SetRollouts(next) => self.set_rollouts(next)?,
             Command::Sites(change) => self.apply_site_change(change)?,
+            Command::SetRateLimit { scope, name, limit } => {
+                self.set_rate_limit(*scope, name, *limit)
+            }
             Command::RaiseFormatLevel { level } => self.raise_level(*level),
             Command::AtFormatLevel(leveled) => self.apply(index, leveled.command()?)?,
             Command::Deduplicated { command, .. } => self.apply(index, command)?,
@@ -248,7 +259,10 @@ impl State {
                 principal,
                 limits,
                 command,
-            } => self.apply_within_limits(index, command, principal, limits)?,
+            } => {
+                self.apply_within_limits(index, command, principal, limits)?;
+                self.inherit_quota(command, principal);
+            }
         }
         Ok(())
     }
@@ -265,6 +279,17 @@ impl State {
             Some(bucket) if bucket.id().as_u64() == id => self.apply(index, command),
             _ => Err(CommandError::NoSuchBucket),
         }
+    }
+
+    fn set_rate_limit(&mut self, scope: Scope, name: &str, limit: Option<RateLimit>) {
+        let entries = match scope {
+            Scope::User => &mut self.rate_limits.make_mut().users,
+            Scope::Bucket => &mut self.rate_limits.make_mut().buckets,
+        };
+        match limit {
+            Some(limit) => entries.insert(name.to_owned(), limit),
+            None => entries.remove(name),
+        };
     }
 
     fn set_rollouts(&mut self, next: &RolloutState) -> Result<(), CommandError> {
