@@ -33,6 +33,31 @@ def bulk_delete(keys, version=None):
     return f"<Delete>{''.join(f'<Object><Key>{key}</Key>{version}</Object>' for key in keys)}</Delete>".encode()
 
 
+@contextlib.contextmanager
+def open_connections(server, requests):
+    """Sends each request on its own connection, without reading the responses."""
+    with contextlib.ExitStack() as stack:
+        connections = []
+        for request in requests:
+            connection = stack.enter_context(socket.socket())
+            connections.append(connection)
+            connection.settimeout(30)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+            connection.connect(("127.0.0.1", server.port))
+            connection.sendall(request)
+        yield connections
+
+
+def admission(server, metric, limit):
+    return server.sample("node", f'sarsen_admission_{metric}{{limit="{limit}"')
+
+
+def wait_for_responses(connections):
+    """Waits until a response has begun on each connection, without reading it."""
+    for connection in connections:
+        connection.recv(1, socket.MSG_PEEK)
+
+
 async def run_flood(port, request, clients, hold_seconds, seconds, opened):
     loop = asyncio.get_running_loop()
 

@@ -96,7 +96,7 @@ groups:
     labels: {severity: warning}
     annotations: {summary: "Requests are queued on {{ $labels.server }}"}
   - alert: SarsenLoadShedding
-    expr: rate(sarsen_admission_rejected_total{job="sarsen-node"}[5m]) > 0
+    expr: rate(sarsen_admission_rejected_total{job="sarsen-node", limit!~"user_rate|bucket_rate"}[5m]) > 0
     for: 10m
     labels: {severity: warning}
     annotations: {summary: "{{ $labels.server }} rejects clients at its limit {{ $labels.limit }}"}

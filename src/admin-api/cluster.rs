@@ -10,4 +10,5 @@ pub(crate) mod node_ca;
 pub(crate) mod pools;
 pub(crate) mod service;
 pub(crate) mod standby;
+pub(crate) mod tenants;
 pub(crate) mod update;

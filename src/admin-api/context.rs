@@ -5,6 +5,7 @@ pub(crate) mod read_only;
 
 use std::sync::{Arc, Weak};
 
+use admission::Connection;
 use auth::{
     AccessKey, Action, ConditionValues, Identity, Permit, Resource, Salt, SecretKey,
     decrypt_payload, encrypt_payload, normalize_name,
@@ -16,7 +17,6 @@ use kms::Keyring;
 use s3_types::{ErrorCode, S3Error};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::spawn_blocking;
 use types::Timestamp;
 use zeroize::Zeroizing;
@@ -24,11 +24,7 @@ use zeroize::Zeroizing;
 use crate::deployment::Deployment;
 use crate::providers::ldap::LdapProvider;
 use crate::request::from_json;
-use crate::response::streaming::StreamLimiter;
 use crate::response::{AdminResponse, map_propose_error, raw_json_response, to_json};
-
-/// The per-user, self-service and global concurrency permits of a request.
-pub(crate) type ConcurrencyPermits = [Option<OwnedSemaphorePermit>; 3];
 
 /// An authorized admin request and the services that its handler needs.
 pub(crate) struct AdminContext {
@@ -44,15 +40,15 @@ pub(crate) struct AdminContext {
     pub(crate) cluster_state: Arc<ClusterState>,
     pub(crate) deployment: Arc<dyn Deployment>,
     pub(crate) keyring: Arc<Keyring>,
-    pub(crate) streams: StreamLimiter,
+    pub(crate) connection: Arc<Connection>,
     pub(crate) ldap: Option<Arc<LdapProvider>>,
     /// The caller's secret key, which encrypts sensitive request and response bodies.
     pub(crate) secret: SecretKey,
     /// Whether the console gateway built the request. Its bodies are then not encrypted.
     pub(crate) is_console: bool,
     pub(crate) body: Bytes,
-    /// Held by the admin handler until the response starts.
-    pub(crate) permits: Weak<ConcurrencyPermits>,
+    /// The admin request slot, which the handler holds until the response starts.
+    pub(crate) slot: Weak<admission::Permit>,
 }
 
 impl AdminContext {
@@ -168,7 +164,7 @@ impl AdminContext {
         }
         let (secret, body) = (self.secret.clone(), self.body.clone());
         let plaintext = self
-            .run_key_derivation(move || decrypt_payload(&secret, &body))
+            .run_blocking(move || decrypt_payload(&secret, &body))
             .await;
         plaintext.ok_or_else(|| ErrorCode::XMinioAdminConfigBadJSON.into())
     }
@@ -216,24 +212,23 @@ impl AdminContext {
         let mut salt: Salt = [0; _];
         getrandom::fill(&mut salt).map_err(|_| ErrorCode::InternalError)?;
         let secret = self.secret.clone();
-        let ciphertext =
-            self.run_key_derivation(move || encrypt_payload(&secret, &salt, &plaintext));
+        let ciphertext = self.run_blocking(move || encrypt_payload(&secret, &salt, &plaintext));
         Ok(raw_json_response(
             ciphertext.await.ok_or(ErrorCode::InternalError)?,
         ))
     }
 
-    /// Runs `work`, which uses 64 MiB to derive a key, on a blocking thread.
+    /// Runs CPU-bound `work`, such as a key derivation, on a blocking thread.
     ///
-    /// The work continues if the client disconnects, so it holds the request's concurrency permits.
-    async fn run_key_derivation<T: Send + 'static>(
+    /// The work continues if the client disconnects, so it holds the request's slot.
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Option<T> + Send + 'static,
     ) -> Option<T> {
-        let permits = self.permits.upgrade();
+        let slot = self.slot.upgrade();
         let span = tracing::Span::current();
         let task = spawn_blocking(move || {
-            let _permits = permits;
+            let _slot = slot;
             span.in_scope(work)
         });
         task.await.ok().flatten()

@@ -51,7 +51,9 @@ pub use deployment::heal::{
 };
 pub use deployment::host_metrics::{HostDriveMetrics, HostMemory, HostMetrics, HostMetricsByNode};
 pub use deployment::lifecycle_preview::LifecyclePreview;
-pub use deployment::monitoring::{AssumedFailures, MetricsSample, Monitoring, SamplesByNode};
+pub use deployment::monitoring::{
+    AssumedFailures, ByNode, MetricsSample, Monitoring, SamplesByNode,
+};
 pub use deployment::rollout::{ReleaseSource, RolloutAction, RolloutControl, RolloutOptions};
 pub use deployment::{
     AbandonPlan, AdminFuture, Deployment, Drive, DriveState, LockedKey, Node, NodeState, Pool,

@@ -3,38 +3,35 @@
 mod cluster_op;
 mod freshness;
 pub(crate) mod op;
-mod self_service;
 
 use std::iter::repeat;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use admin_types::error::ErrorResponse;
+use admission::{Connection, Resource};
 use auth::{Action, Endpoint, Identity, PayloadHash, Permit, RequestView, VerifiedSignature};
 use bytes::Bytes;
 use cluster_state::ClusterState;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use http::header::{AUTHORIZATION, CONNECTION, SERVER};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request};
 use hyper::body::Body;
 use iam::{
     AuthenticatedRequest, ClientConnection, ConsoleRequest, Iam, IncomingBody, REQUEST_ID,
-    RequestContext, RequestInfo, RequestInfoCell, admission_of, new_request_id, request_span,
-    run_to_completion,
+    RequestContext, RequestInfo, RequestInfoCell, new_request_id, request_span, run_to_completion,
 };
 use kms::Keyring;
 use s3_types::{Domains, ErrorCode, S3Error};
 use sha2::{Digest, Sha256};
-use tokio::sync::Semaphore;
 use tracing::Instrument;
 use types::Timestamp;
 
 use self::cluster_op::ClusterOp;
 use self::op::{BODY_MAX, Op};
-use self::self_service::SelfServiceLimiter;
 use crate::cluster::{node_ca, update};
 use crate::context::delegation::CredentialLimits;
-use crate::context::{self, AdminContext, ConcurrencyPermits};
+use crate::context::{self, AdminContext};
 use crate::deployment::Deployment;
 use crate::diagnostics::{DiagnosticOp, speed_test};
 use crate::iam::links::LinkOp;
@@ -42,13 +39,10 @@ use crate::iam::sessions::{self, RevokeRequest};
 use crate::iam::{groups, policies, root, service_accounts, users};
 use crate::providers::ldap::LdapProvider;
 use crate::request::read_body;
-use crate::response::streaming::StreamLimiter;
 use crate::response::{AdminResponse, raw_json_response, to_json};
 use crate::unsupported::unknown_route_error;
 
-/// Maximum number of concurrent requests. Deriving the key of an encrypted payload takes 64 MiB.
-const CONCURRENT_REQUESTS_MAX: usize = 4;
-/// A response of more bytes than this holds its concurrency permits until it has been written.
+/// A response of more bytes than this holds its request slot until it has been written.
 const UNACCOUNTED_RESPONSE_MAX: u64 = 64 << 10;
 const API_PREFIX: &str = "/minio/admin/v3/";
 
@@ -59,9 +53,6 @@ pub struct AdminHandler {
     deployment: Arc<dyn Deployment>,
     keyring: Arc<Keyring>,
     ldap: Option<Arc<LdapProvider>>,
-    request_limit: Arc<Semaphore>,
-    self_service_limit: SelfServiceLimiter,
-    streams: StreamLimiter,
 }
 
 impl AdminHandler {
@@ -79,9 +70,6 @@ impl AdminHandler {
             deployment,
             keyring,
             ldap,
-            request_limit: Semaphore::new(CONCURRENT_REQUESTS_MAX).into(),
-            self_service_limit: SelfServiceLimiter::new(),
-            streams: StreamLimiter::default(),
         }
     }
 
@@ -137,12 +125,7 @@ impl AdminHandler {
         served: &mut RequestInfo,
     ) -> Result<AdminResponse, S3Error> {
         let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
-        // Newer clients fall back to v3 when they receive a version mismatch error.
-        let kms_path = path
-            .strip_prefix("/minio/")
-            .filter(|path| path.starts_with("kms/v1/"));
-        let path = path.strip_prefix(API_PREFIX).or(kms_path);
-        let path = path.ok_or(ErrorCode::XMinioAdminVersionMismatch)?;
+        let path = route_of(path)?;
         let now = self.cluster_state.now();
         let identified = self.authenticate(parts, now).await?;
         let op = Op::parse(&parts.method, path, query)?;
@@ -155,10 +138,13 @@ impl AdminHandler {
             let permit = authorize(&requester, identified, &op, &self.keyring, is_console)?;
             Ok::<_, S3Error>((requester, permit))
         };
-        let (requester, _) = admit(&identified)?;
-        let (body, permits) = self
-            .receive_body(incoming, &op, &requester, &identified, is_console)
-            .await?;
+        admit(&identified)?;
+        let connection = Connection::of(parts)?;
+        let verified = identified.verified.as_ref();
+        let (body, slot) = receive_body(incoming, &op, connection, verified, is_console).await?;
+        let is_change = parts.method != Method::GET && !op.is_read_only_post();
+        let proposal = OptionFuture::from(is_change.then(|| connection.begin_proposal()));
+        let proposal = proposal.await.transpose()?;
         // Authorize again: access may have been revoked while the client delayed the body.
         let identified = self.authenticate_locally(parts, now).await?;
         let (requester, permit) = admit(&identified)?;
@@ -170,25 +156,32 @@ impl AdminHandler {
             requester,
             base_conditions: iam::base_conditions(&parts.headers, caller, now),
             now,
-            state: identified.state,
+            state: Arc::clone(&identified.state),
             cluster_state: Arc::clone(&self.cluster_state),
             deployment: Arc::clone(&self.deployment),
             ldap: self.ldap.clone(),
             keyring: Arc::clone(&self.keyring),
-            streams: self.streams.clone(),
+            connection: Arc::clone(connection),
             secret,
             is_console,
             body,
-            permits: Arc::downgrade(&permits),
+            slot: slot.as_ref().map_or_else(Weak::new, Arc::downgrade),
         };
         let (access_key, action) = (ctx.access_key().to_owned(), ctx.permit.action().as_str());
-        let is_change = parts.method != Method::GET && !op.is_read_only_post();
         let user = ctx.parent_user().to_owned();
         let result = dispatch(op, ctx).await;
         if let Ok(response) = &result {
-            hold_until_written(parts, response, permits)?;
+            let size = response.body().size_hint();
+            if let Some(slot) = slot.filter(|_| size.lower() > UNACCOUNTED_RESPONSE_MAX) {
+                connection.hold(slot);
+            }
+            // Only streams are watched, because a request may revoke its own credential.
+            if size.exact().is_none() {
+                self.iam.end_on_revocation(connection, &identified, now);
+            }
         }
-        if is_change {
+        if let Some(proposal) = proposal {
+            proposal.finish();
             let error = result.as_ref().err().map(|error| error.code.as_str());
             tracing::info!(
                 user,
@@ -202,57 +195,6 @@ impl AdminHandler {
         result
     }
 
-    /// Reads the request body and acquires the concurrency permits.
-    ///
-    /// A small body is read without a permit, so that slow clients cannot block other requests.
-    async fn receive_body(
-        &self,
-        incoming: IncomingBody,
-        op: &Op,
-        requester: &RequestContext,
-        identified: &AuthenticatedRequest,
-        is_console: bool,
-    ) -> Result<(Bytes, Arc<ConcurrencyPermits>), S3Error> {
-        let (state, verified) = (&identified.state, identified.verified.as_ref());
-        let mut permit = None;
-        let body = match op {
-            Op::Cluster(ClusterOp::Diagnostic(DiagnosticOp::DevNull)) => {
-                speed_test::discard_body(incoming).await?;
-                Bytes::new()
-            }
-            Op::Cluster(ClusterOp::Update(op)) if op.accepts_bundle() => {
-                permit = Arc::clone(&self.request_limit).acquire_owned().await.ok();
-                update::read_bundle(incoming).await?
-            }
-            _ => {
-                if op.body_max() > BODY_MAX {
-                    permit = Arc::clone(&self.request_limit).acquire_owned().await.ok();
-                }
-                match is_console {
-                    // The gateway signs in this process, where a digest would protect nothing.
-                    true => read_body(incoming, op.body_max()).await?,
-                    false => read_signed_body(incoming, verified, op.body_max()).await?,
-                }
-            }
-        };
-        let is_self_service = op
-            .required_access(
-                state,
-                context::account_name(requester.identity(), state, is_console),
-            )
-            .is_self_service;
-        // Root has no user name, and needs no self-service permit.
-        let [user_permit, shared_permit] =
-            match requester.identity().user().filter(|_| is_self_service) {
-                Some(user) => self.self_service_limit.acquire(user).await?,
-                None => [None, None],
-            };
-        if permit.is_none() {
-            permit = Arc::clone(&self.request_limit).acquire_owned().await.ok();
-        }
-        Ok((body, Arc::new([user_permit, shared_permit, permit])))
-    }
-
     /// Authenticates a request against the latest committed cluster state.
     async fn authenticate(
         &self,
@@ -263,8 +205,10 @@ impl AdminHandler {
             return Err(ErrorCode::AccessDenied.into());
         }
         // Authenticate locally first, so that unauthenticated requests cause no Raft traffic.
-        let identity = self.authenticate_locally(parts, now).await?.identity;
-        admission_of(parts)?.record_identity(&identity);
+        let identified = self.authenticate_locally(parts, now).await?;
+        self.iam
+            .admit(Connection::of(parts)?, &identified, None)
+            .await?;
         freshness::sync_state(&self.cluster_state, parts).await?;
         self.authenticate_locally(parts, now).await
     }
@@ -289,21 +233,64 @@ impl AdminHandler {
     }
 }
 
-/// Holds the concurrency permits of a request until a large response has been written.
+/// Returns the part of a path that names the route.
+fn route_of(path: &str) -> Result<&str, ErrorCode> {
+    let kms_path = path
+        .strip_prefix("/minio/")
+        .filter(|path| path.starts_with("kms/v1/"));
+    // Newer clients fall back to v3 when they receive a version mismatch error.
+    path.strip_prefix(API_PREFIX)
+        .or(kms_path)
+        .ok_or(ErrorCode::XMinioAdminVersionMismatch)
+}
+
+/// Reads the request body and acquires an admin request slot, if the operation needs one.
 ///
-/// Streaming responses have a separate limit.
-fn hold_until_written(
-    parts: &Parts,
-    response: &AdminResponse,
-    permits: Arc<ConcurrencyPermits>,
-) -> Result<(), S3Error> {
-    if response.body().size_hint().lower() > UNACCOUNTED_RESPONSE_MAX {
-        let admission = admission_of(parts)?;
-        for permit in Arc::into_inner(permits).into_iter().flatten().flatten() {
-            admission.hold(permit);
+/// A small body is read without a slot, so that slow clients cannot block other requests.
+async fn receive_body(
+    incoming: IncomingBody,
+    op: &Op,
+    connection: &Connection,
+    verified: Option<&VerifiedSignature>,
+    is_console: bool,
+) -> Result<(Bytes, Option<Arc<admission::Permit>>), S3Error> {
+    let acquire_slot = || connection.acquire(Resource::AdminRequests, 1);
+    let mut slot = None;
+    let body = match op {
+        // Every use of a share link starts with this lookup in memory.
+        Op::Links(LinkOp::DescribeSelf) => return Ok((Bytes::new(), None)),
+        Op::Cluster(ClusterOp::Diagnostic(DiagnosticOp::DevNull)) => {
+            speed_test::discard_body(incoming).await?;
+            Bytes::new()
         }
+        Op::Cluster(ClusterOp::Update(op)) if op.accepts_bundle() => {
+            slot = Some(acquire_slot().await?);
+            update::read_bundle(incoming).await?
+        }
+        _ => {
+            if op.body_max() > BODY_MAX {
+                slot = Some(acquire_slot().await?);
+            } else {
+                let len = incoming
+                    .size_hint()
+                    .exact()
+                    .and_then(|len| usize::try_from(len).ok());
+                connection
+                    .reserve_memory(len.unwrap_or(BODY_MAX).min(BODY_MAX))
+                    .await?;
+            }
+            if is_console {
+                // The gateway signs in this process, where a digest would protect nothing.
+                read_body(incoming, op.body_max()).await?
+            } else {
+                read_signed_body(incoming, verified, op.body_max()).await?
+            }
+        }
+    };
+    if slot.is_none() {
+        slot = Some(acquire_slot().await?);
     }
-    Ok(())
+    Ok((body, slot.map(Arc::new)))
 }
 
 /// Checks that the caller may perform `op`, and returns the proof.
@@ -450,6 +437,7 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
         Op::Links(op) => op.handle(&ctx).await,
         Op::Replication(op) => op.handle(&ctx).await,
         Op::Standby(op) => op.handle(&ctx).await,
+        Op::Tenants(op) => op.handle(&ctx).await,
         Op::FaultMap(request) => request.handle(&ctx).await,
         Op::MetricsHistory(request) => request.handle(&ctx).await,
         Op::MasterKeys(op) => op.handle(&ctx).await,
@@ -460,9 +448,9 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
             | ClusterOp::Service(..)
             | ClusterOp::Update(_)),
         ) => {
-            let permits = ctx.permits.upgrade();
+            let slot = ctx.slot.upgrade();
             let work = async move {
-                let _permits = permits;
+                let _slot = slot;
                 task.handle(&ctx).await
             };
             run_to_completion(work).await

@@ -10,6 +10,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admission::Connection;
 use auth::{
     Action, ConditionValues, Endpoint, Owner, PayloadHash, RequestView, SecretKey, Session,
     VerifiedSignature,
@@ -20,8 +21,8 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response};
 use http_body_util::{Either, Full};
 use iam::{
-    ClientConnection, ExternalLogin, Iam, IncomingBody, REQUEST_ID, RequestInfo, admission_of,
-    new_request_id, request_span,
+    ClientConnection, ExternalLogin, Iam, IncomingBody, REQUEST_ID, RequestInfo, new_request_id,
+    request_span,
 };
 use s3_types::{Domains, ErrorCode, GrantType, NewSession, Query, S3Error, assume_role_result};
 use sha2::{Digest, Sha256};
@@ -154,7 +155,7 @@ impl StsHandler {
                 _ => None,
             };
         })?;
-        admission_of(parts)?.mark_authenticated();
+        Connection::of(parts)?.mark_authenticated();
         iam::check_policy_level(&authenticated.state, request.policy.as_deref())?;
         let name = Credential::random().map_err(|_| ErrorCode::InternalError)?;
         let expiry = expiry_after(now, duration);
@@ -333,6 +334,9 @@ impl StsHandler {
             _ => error,
         })?;
         let identified = identified.require_sigv4()?;
+        self.iam
+            .admit(Connection::of(parts)?, &identified, None)
+            .await?;
         if identified.verified.as_ref().map(VerifiedSignature::payload) != Some(hash) {
             return Err(ErrorCode::XAmzContentSHA256Mismatch.into());
         }

@@ -5,6 +5,7 @@ mod encoder;
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
+use admission::Connection;
 use bytes::Bytes;
 use futures_util::stream::try_unfold;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, LAST_MODIFIED};
@@ -17,7 +18,6 @@ use server_host::clock_ms;
 use server_http::console_counters::ZipResult;
 use server_http::counters::Metrics;
 use server_http::listen::BodyError;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::yield_now;
 use types::{ObjectKey, Timestamp};
 
@@ -105,12 +105,12 @@ async fn open_archive(
 ) -> Result<(Option<Bytes>, Archive), Error> {
     let bucket = ctx.required("bucket")?;
     let mut keys = KeyList::default();
-    let memory = &ctx.console.archive_memory;
+    let connection = Connection::of(ctx.head)?;
     for name in selected_names(ctx, prefix)? {
         let key = format!("{prefix}{name}");
         match key == prefix || key.ends_with('/') {
-            true => keys.add_folder(&client, bucket, &key, memory).await?,
-            false => keys.add(key, memory)?,
+            true => keys.add_folder(&client, bucket, &key, connection).await?,
+            false => keys.add(key, connection)?,
         }
     }
     let mut archive = Archive {
@@ -152,23 +152,19 @@ fn selected_names<'a>(
     }
 }
 
-/// The keys that remain to be archived, and the memory reserved for all entries.
+/// The keys that remain to be archived, and the bytes reserved for all entries.
 #[derive(Default)]
 struct KeyList {
     keys: BTreeSet<String>,
-    reserved: Option<OwnedSemaphorePermit>,
+    reserved: usize,
 }
 
 impl KeyList {
-    fn add(&mut self, key: String, memory: &Arc<Semaphore>) -> Result<(), Error> {
-        let cost = u32::try_from(ENTRY_OVERHEAD + 2 * key.len()).unwrap_or(u32::MAX);
-        let busy = "Too many large folders are being downloaded. Try again later.";
-        let permit = Arc::clone(memory).try_acquire_many_owned(cost);
-        let mut permit = permit.map_err(|_| S3Error::new(ErrorCode::SlowDown, busy))?;
-        if let Some(reserved) = self.reserved.take() {
-            permit.merge(reserved);
-        }
-        if self.reserved.insert(permit).num_permits() > MEMORY_MAX {
+    fn add(&mut self, key: String, connection: &Connection) -> Result<(), Error> {
+        let cost = ENTRY_OVERHEAD + 2 * key.len();
+        connection.try_reserve_memory(cost)?;
+        self.reserved += cost;
+        if self.reserved > MEMORY_MAX {
             return Err(Error::invalid(
                 "The selection has too many objects for one ZIP archive. Download its subfolders \
                  separately, or use `sarsen mirror`.",
@@ -183,7 +179,7 @@ impl KeyList {
         client: &ApiClient,
         bucket: &str,
         prefix: &str,
-        memory: &Arc<Semaphore>,
+        connection: &Connection,
     ) -> Result<(), Error> {
         let mut next = Some(ListQuery::new(ListKind::Objects, prefix));
         while let Some(query) = next {
@@ -192,7 +188,7 @@ impl KeyList {
             let page = query.parse_page(&body);
             let page = page.ok_or_else(|| Error::internal("invalid listing"))?;
             for entry in page.entries {
-                self.add(entry.version.key, memory)?;
+                self.add(entry.version.key, connection)?;
             }
             next = page.next;
         }

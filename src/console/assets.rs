@@ -4,13 +4,13 @@ use std::fs;
 use std::io::Read;
 use std::path::Path;
 
+use admission::Connection;
 use bytes::Bytes;
 use flate2::read::GzDecoder;
 use http::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, VARY,
 };
 use http::{HeaderValue, StatusCode};
-use iam::admission_of;
 use tokio::task::spawn_blocking;
 
 use crate::context::RequestContext;
@@ -84,7 +84,7 @@ fn encode(
     GzDecoder::new(&*contents)
         .read_to_end(&mut plain)
         .map_err(Error::internal)?;
-    admission_of(ctx.head)?.reserve_memory(plain.len())?;
+    Connection::of(ctx.head)?.try_reserve_memory(plain.len())?;
     Ok(bytes_response(content_type, plain.into()))
 }
 

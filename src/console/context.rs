@@ -17,7 +17,6 @@ use server_config::{ConsoleConfig, TrustedProxies};
 use server_http::console_counters::ConsoleCounters;
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, Scheme};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::api_client::{ApiClient, Credentials};
@@ -30,8 +29,6 @@ use crate::error::Error;
 const JSON_LEN_MAX: usize = 32 << 10;
 /// Timeout for receiving a sign-in request.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
-/// Memory for the entry lists of all ZIP downloads in progress, in bytes.
-const ARCHIVE_MEMORY: usize = 128 << 20;
 
 /// The startup configuration of a [`Console`].
 pub struct ConsoleOptions {
@@ -56,7 +53,6 @@ pub struct Console {
     pub(crate) throttle: LoginThrottle,
     /// Counts sign-ins from a random start, to give sessions different revoke types.
     pub(crate) sign_ins: AtomicU32,
-    pub(crate) archive_memory: Arc<Semaphore>,
 }
 
 impl Console {
@@ -67,7 +63,6 @@ impl Console {
             backend,
             throttle: LoginThrottle::default(),
             sign_ins: getrandom::u32().unwrap_or_default().into(),
-            archive_memory: Semaphore::new(ARCHIVE_MEMORY).into(),
         }
     }
 

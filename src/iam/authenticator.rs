@@ -33,7 +33,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Authenticates requests and creates the [`RequestContext`] that authorizes them.
 pub struct Iam {
-    cluster_state: Arc<ClusterState>,
+    pub(crate) cluster_state: Arc<ClusterState>,
     key_owners: KeyOwnerCache,
     providers: RwLock<BTreeSet<String>>,
     policies: Arc<PolicyCache>,
@@ -312,6 +312,18 @@ impl Iam {
         let Some((key, before)) = ctx.identity().access_key().zip(ctx.key_owner()) else {
             return Ok((ctx.with_current_state(None, now), state));
         };
+        let current = self.revalidate(key, before, &state, now)?;
+        Ok((ctx.with_current_state(Some(current), now), state))
+    }
+
+    /// Returns the current owner of a credential that was verified earlier, if it is still valid.
+    pub(crate) fn revalidate(
+        &self,
+        key: &AccessKey,
+        before: &AccessKeyOwner,
+        state: &Arc<State>,
+        now: Timestamp,
+    ) -> Result<Arc<AccessKeyOwner>, S3Error> {
         let current = match &before.session {
             Some(session) if session.expires_ms <= now.as_millis() => {
                 return Err(map_auth_error(&auth::Error::ExpiredToken));
@@ -319,12 +331,12 @@ impl Iam {
             Some(session) => {
                 let (session, secret) = (session.clone(), before.secret.clone());
                 let current =
-                    AccessKeyOwner::for_session(session, secret, before.token_key_id, &state);
+                    AccessKeyOwner::for_session(session, secret, before.token_key_id, state);
                 Arc::new(current.ok_or(ErrorCode::InvalidTokenId)?)
             }
             None => self
                 .key_owners
-                .get(key, &state)
+                .get(key, state)
                 .filter(|current| current.owner == before.owner)
                 .ok_or(ErrorCode::InvalidAccessKeyId)?,
         };
@@ -332,7 +344,7 @@ impl Iam {
             return Err(map_auth_error(&auth::Error::SignatureMismatch));
         }
         self.check_enabled(&current, now)?;
-        Ok((ctx.with_current_state(Some(current), now), state))
+        Ok(current)
     }
 
     /// Creates the authorization context of a request. `context` is not called for the root

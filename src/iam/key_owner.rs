@@ -6,6 +6,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock, Weak};
 
+use admission::Account;
 use auth::{AccessKey, Owner, Policy, Scope, SecretKey, Session, SigningKey};
 use cluster_state::{
     ChangeToken, Credential, FederatedGrant, Identities, Shared, State, Suspension, User,
@@ -39,6 +40,8 @@ pub(crate) struct AccessKeyOwner {
     /// The version of the IAM state that this value was built from.
     version: ChangeToken<Identities>,
     policies: OnceLock<AttachedPolicies>,
+    /// The account of the requests that are signed in their headers.
+    pub(crate) account: OnceLock<Account>,
 }
 
 /// The policies of a user and their groups; `None` if one is missing or unparsable.
@@ -67,6 +70,7 @@ impl AccessKeyOwner {
             signing_key: Mutex::default(),
             version: state.identities.change_token(),
             policies: OnceLock::new(),
+            account: OnceLock::new(),
         }
     }
 

@@ -23,7 +23,7 @@
 //! }
 //! ```
 
-mod admission;
+mod account;
 mod authenticator;
 mod bucket_settings;
 mod encryption;
@@ -31,7 +31,6 @@ mod error;
 mod guardrails;
 mod incoming;
 mod key_owner;
-mod network;
 mod pause;
 mod policy_cache;
 mod request;
@@ -40,7 +39,6 @@ mod request_info;
 mod session_registry;
 mod simulator;
 
-pub use admission::{Admission, RequestSlotFuture, admission_of};
 pub use authenticator::{AuthenticatedRequest, Iam, ScrapeError};
 pub use bucket_settings::{set_versioning_command, versioning_document};
 pub use encryption::{bucket_encryption, set_encryption_command};
@@ -48,7 +46,6 @@ pub use error::{BUCKET_REGION, map_auth_error, map_kms_error};
 pub use guardrails::{Guardrails, exceeds_clock_skew};
 pub use incoming::{ConsoleRequest, IncomingBody};
 pub use key_owner::LDAP_PROVIDER;
-pub use network::client_network;
 pub use policy_cache::check_policy_level;
 pub use request::{REQUEST_ID, current_request_id, new_request_id, request_span, span_request_id};
 pub use request_context::{ClientConnection, RequestContext, base_conditions};

@@ -30,13 +30,11 @@ mod name;
 mod notifier;
 mod record;
 mod settings;
-mod streams;
 
 pub use event::Occurrence;
-pub use listeners::{ListenRequest, Listeners, bucket_of_line};
+pub use listeners::{EventObject, ListenRequest, Listeners, subject_of_line};
 pub use name::TargetName;
 pub use notifier::{Notifier, find_subscriber};
 pub use notify_targets::{Kind, SettingError, SettingKey, Target};
 pub use settings::{COMMON_KEYS, LIMIT_KEY, TargetSettings};
 pub use store::{QueueAction, QueueReport, QueueSelection};
-pub use streams::{StreamSlot, StreamSlots};

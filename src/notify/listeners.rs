@@ -4,17 +4,22 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
+use admission::{Account, AdmissionControl, CallerClass, Resource};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use parking_lot::RwLock;
 use proto::admin::ListenFilter;
 use s3_types::EventFilter;
+use serde::Deserialize;
 use tokio::sync::mpsc;
+use types::RecordHeader;
 
 use crate::event::Occurrence;
 
 /// How many events of this node may wait for one listener. It misses any further ones.
 const BUFFER_LEN: usize = 2048;
+/// The same in bytes, so that one stalled listener does not use up the share of its account.
+const BUFFER_BYTES_MAX: usize = 4 << 20;
 
 /// The events that a listener selects.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -23,6 +28,8 @@ pub struct ListenRequest {
     pub bucket: Option<String>,
     /// The event names and keys.
     pub filter: EventFilter,
+    /// The account that is charged for buffered events.
+    pub account: Account,
 }
 
 proto::convert!(
@@ -33,6 +40,8 @@ proto::convert!(
         events: request.filter.events.clone(),
         prefix: request.filter.prefix.clone(),
         suffix: request.filter.suffix.clone(),
+        user: request.account.user.to_string(),
+        caller_class: request.account.class.name().to_owned(),
     },
     |message| Some(Self {
         bucket: message.bucket,
@@ -41,12 +50,21 @@ proto::convert!(
             prefix: message.prefix,
             suffix: message.suffix,
         },
+        account: Account {
+            class: CallerClass::ALL
+                .into_iter()
+                .find(|class| class.name() == message.caller_class)
+                .unwrap_or_default(),
+            user: message.user.into(),
+        },
     })
 );
 
 struct Listener {
     request: ListenRequest,
     lines: mpsc::Sender<Bytes>,
+    buffered_bytes: AtomicUsize,
+    admission: Arc<AdmissionControl>,
     has_missed_events: AtomicBool,
 }
 
@@ -54,6 +72,20 @@ impl Listener {
     /// Returns its key in [`ByBucket`].
     fn bucket(&self) -> &str {
         self.request.bucket.as_deref().unwrap_or(ALL_BUCKETS)
+    }
+
+    /// Buffers a line. Returns `None` if the listener or its account has no room.
+    fn try_send(&self, line: &Bytes) -> Option<()> {
+        let place = self.lines.try_reserve().ok()?;
+        if self.buffered_bytes.load(Relaxed) >= BUFFER_BYTES_MAX {
+            return None;
+        }
+        let permit =
+            self.admission
+                .try_acquire(Resource::EventMemory, &self.request.account, line.len())?;
+        self.buffered_bytes.fetch_add(line.len(), Relaxed);
+        place.send(permit.attach_to(line.clone()));
+        Some(())
     }
 
     fn selects(&self, occurrence: &Occurrence<'_>) -> bool {
@@ -102,11 +134,17 @@ impl Drop for Registration {
 
 impl Listeners {
     /// Streams this node's events as JSON lines, from now until the stream is dropped.
-    pub fn subscribe(self: &Arc<Self>, request: ListenRequest) -> BoxStream<'static, Bytes> {
+    pub fn subscribe(
+        self: &Arc<Self>,
+        request: ListenRequest,
+        admission: &Arc<AdmissionControl>,
+    ) -> BoxStream<'static, Bytes> {
         let (lines, mut receiver) = mpsc::channel(BUFFER_LEN);
         let listener = Arc::new(Listener {
             request,
             lines,
+            buffered_bytes: AtomicUsize::new(0),
+            admission: Arc::clone(admission),
             has_missed_events: AtomicBool::new(false),
         });
         let mut all = self.all.write();
@@ -114,9 +152,10 @@ impl Listeners {
         same_bucket.push(Arc::clone(&listener));
         self.count.fetch_add(1, Relaxed);
         let registration = Registration(Arc::clone(self), listener);
-        let lines = stream::poll_fn(move |context| {
-            let _registration = &registration;
-            receiver.poll_recv(context)
+        let lines = stream::poll_fn(move |context| receiver.poll_recv(context));
+        let lines = lines.inspect(move |line| {
+            let Registration(_, listener) = &registration;
+            listener.buffered_bytes.fetch_sub(line.len(), Relaxed);
         });
         lines.boxed()
     }
@@ -143,8 +182,8 @@ impl Listeners {
         let mut line: Option<Bytes> = None;
         let all = self.all.read();
         for listener in of_bucket(&all, occurrence.bucket.0).filter(|it| it.selects(occurrence)) {
-            let line = line.get_or_insert_with(|| render().into());
-            if let Err(mpsc::error::TrySendError::Full(_)) = listener.lines.try_send(line.clone()) {
+            let line = line.get_or_insert_with(|| render().into_boxed_slice().into());
+            if listener.try_send(line).is_none() && !listener.lines.is_closed() {
                 self.missed.fetch_add(1, Relaxed);
                 if !listener.has_missed_events.swap(true, Relaxed) {
                     let bucket = occurrence.bucket.0;
@@ -155,11 +194,48 @@ impl Listeners {
     }
 }
 
-/// Returns the bucket of the event in one line of [`Listeners::subscribe`].
-pub fn bucket_of_line(line: &[u8]) -> Option<String> {
-    let document: serde_json::Value = serde_json::from_slice(line).ok()?;
-    let name = document.pointer("/Records/0/s3/bucket/name")?;
-    name.as_str().map(str::to_owned)
+/// The object that an event is about.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct EventObject {
+    /// The key. It is empty for an event of a bucket.
+    pub key: String,
+    /// The version ID. It is empty for the null version.
+    pub version_id: String,
+    /// The ETag. It is empty if the event does not describe an object's content.
+    pub e_tag: String,
+    sequencer: String,
+}
+
+impl EventObject {
+    /// Returns whether the event is about this record, and not one that it has replaced.
+    pub fn describes(&self, header: &RecordHeader) -> bool {
+        !self.version_id.is_empty() || self.sequencer == hex::encode_upper(header.seq.to_bytes())
+    }
+}
+
+/// Returns the bucket and the object of the event in one line of [`Listeners::subscribe`].
+pub fn subject_of_line(line: &[u8]) -> Option<(String, EventObject)> {
+    #[derive(Deserialize)]
+    struct Line {
+        #[serde(rename = "Records")]
+        records: [Record; 1],
+    }
+    #[derive(Deserialize)]
+    struct Record {
+        s3: Entities,
+    }
+    #[derive(Deserialize)]
+    struct Entities {
+        bucket: Bucket,
+        object: EventObject,
+    }
+    #[derive(Deserialize)]
+    struct Bucket {
+        name: String,
+    }
+    let [Record { s3 }] = serde_json::from_slice::<Line>(line).ok()?.records;
+    Some((s3.bucket.name, s3.object))
 }
 
 #[cfg(test)]
@@ -173,13 +249,17 @@ mod tests {
     #[test]
     fn slow_listener_has_a_bounded_buffer_and_leaves_nothing_behind() {
         let listeners = Arc::<Listeners>::default();
-        let mut lines = listeners.subscribe(ListenRequest {
-            bucket: Some("a".to_owned()),
-            filter: EventFilter {
-                events: vec!["s3:BucketRemoved:*".to_owned()],
-                ..EventFilter::default()
+        let mut lines = listeners.subscribe(
+            ListenRequest {
+                bucket: Some("a".to_owned()),
+                filter: EventFilter {
+                    events: vec!["s3:BucketRemoved:*".to_owned()],
+                    ..EventFilter::default()
+                },
+                account: Account::default(),
             },
-        });
+            &Arc::default(),
+        );
         let of = |name| {
             Occurrence::of_bucket(
                 EventName::BucketRemoved,
@@ -191,6 +271,11 @@ mod tests {
         (0..BUFFER_LEN + 3).for_each(|_| listeners.publish(&of("a"), Vec::new));
         let buffered = std::iter::from_fn(|| lines.next().now_or_never()).count();
         assert_eq!((buffered, listeners.missed_events()), (BUFFER_LEN, 3));
+        (0..5).for_each(|_| listeners.publish(&of("a"), || vec![0; BUFFER_BYTES_MAX / 2]));
+        assert_eq!(
+            std::iter::from_fn(|| lines.next().now_or_never()).count(),
+            2
+        );
         drop(lines);
         assert!(!listeners.includes_bucket("a"));
     }

@@ -31,7 +31,6 @@ use crate::listeners::Listeners;
 use crate::name::TargetName;
 use crate::record::Renderer;
 use crate::settings::{DEFAULT_LIMIT, TargetSettings};
-use crate::streams::StreamSlots;
 
 /// How long a status request waits for connection checks. They continue afterwards.
 const CHECK_WAIT: Duration = Duration::from_secs(2);
@@ -69,7 +68,6 @@ pub struct Notifier {
     cluster_state: Arc<ClusterState>,
     renderer: Arc<Renderer>,
     listeners: Arc<Listeners>,
-    stream_slots: StreamSlots,
     /// The number of calls of [`Self::configure`]. It is locked while targets are replaced.
     generation: Mutex<u64>,
     targets: RwLock<BTreeMap<TargetId, ConfiguredTarget>>,
@@ -89,7 +87,6 @@ impl Notifier {
                 etag_cipher: EtagCipher::new(cluster_state.keyring_root()),
             }),
             listeners: Arc::default(),
-            stream_slots: StreamSlots::default(),
             generation: Mutex::default(),
             targets: RwLock::default(),
             names: RwLock::default(),
@@ -104,11 +101,6 @@ impl Notifier {
     /// Returns the subscribers to this node's live events.
     pub fn listeners(&self) -> &Arc<Listeners> {
         &self.listeners
-    }
-
-    /// Returns the limits on the event streams of this node's clients.
-    pub fn stream_slots(&self) -> &StreamSlots {
-        &self.stream_slots
     }
 
     /// Replaces the region and the targets. Targets with unchanged settings keep their connections.

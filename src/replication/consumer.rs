@@ -88,6 +88,7 @@ impl<'a> Source<'a> {
 
 impl Link {
     async fn deliver_one(&self, entry: &QueuedEntry) -> DeliveryOutcome {
+        let _permit = self.admit_transfer().await;
         let task = serde_json::from_slice::<Task>(&entry.payload).ok();
         let task = task.and_then(|task| Some((VersionId::parse(&task.version).ok()?, task)));
         let Some((version, task)) = task else {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::ReplicationChange;
+use futures_util::future::OptionFuture;
 use s3_client::Error;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -42,6 +43,10 @@ impl Link {
         let called = Instant::now();
         let mut last_start = self.last_check.lock().await;
         if *last_start <= Some(called) {
+            let permit = self
+                .is_standby
+                .then(|| self.services.standby_checks.acquire());
+            let _permit = OptionFuture::from(permit).await;
             let started = *last_start.insert(Instant::now());
             let result = match self.find_problem().await {
                 Ok(None) => Ok(started.elapsed()),

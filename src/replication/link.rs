@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use admission::{Account, AdmissionControl, CallerClass, Permit, Resource};
 use cluster_state::{Bucket, ClusterState, Command, RemoteTarget, ReplicationChange, State};
 use cluster_state::{BucketSetting, ProposeError, TargetConfig};
 use futures_util::future::{BoxFuture, ready};
@@ -30,6 +31,9 @@ pub(crate) struct Services {
     pub(crate) standby_throttle: Arc<Throttle>,
     /// One permit per bucket that may be scanned for the standby at a time.
     pub(crate) standby_scans: Semaphore,
+    /// The same for health checks.
+    pub(crate) standby_checks: Semaphore,
+    pub(crate) admission: Arc<AdmissionControl>,
 }
 
 /// The state of a link that survives changes of the target's settings.
@@ -60,6 +64,28 @@ impl Link {
     pub(crate) fn resolve<'a>(&self, state: &'a State) -> Option<(&'a Bucket, &'a RemoteTarget)> {
         let (_, bucket) = state.buckets.by_id(self.bucket)?;
         Some((bucket, bucket.replication.as_ref()?.target(self.target)?))
+    }
+
+    /// Waits until the bucket's owner may send to the standby, for which any new bucket gets a link.
+    pub(crate) async fn admit_transfer(&self) -> Option<Permit> {
+        if !self.is_standby {
+            return None;
+        }
+        let owner = self
+            .resolve(&self.services.cluster_state.view())?
+            .0
+            .charged_to
+            .clone();
+        let account = Account {
+            class: CallerClass::User,
+            user: owner
+                .unwrap_or_else(|| format!("bucket={}", self.bucket_name))
+                .into(),
+        };
+        self.services
+            .admission
+            .acquire(Resource::StandbyTransfers, &account)
+            .await
     }
 
     pub(crate) fn remote_key<'a>(&'a self, key: &'a str) -> RemoteKey<'a> {

@@ -132,6 +132,12 @@ impl Remote {
         })
     }
 
+    /// Uses the connections of another client of the same server.
+    pub(crate) fn share_connections(&mut self, other: &Self) {
+        self.client.share_connections(&other.client);
+        self.probe.share_connections(&other.probe);
+    }
+
     fn setting(&self, name: &str) -> ApiRequest {
         let mut request = ApiRequest::new(Method::GET, &self.bucket, "").query(name, "");
         request.response_len_max = DOCUMENT_LEN_MAX;

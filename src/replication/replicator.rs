@@ -9,6 +9,7 @@ use admin_types::replication::{
     Amount, BucketStats, Gauge, NodeQueue, ReplicationMetrics, TransferRate,
 };
 use admin_types::standby::SiteProgress;
+use admission::AdmissionControl;
 use bytes::Bytes;
 use cluster_state::{
     Bucket, ClusterState, IndexKey, RemoteTarget, ReplicationChange, State, TargetConfig,
@@ -38,6 +39,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SCAN_INTERVAL_MS: u64 = 24 * 3600 * 1000;
 /// How many buckets are scanned for the standby at a time.
 const STANDBY_SCANS_MAX: usize = 8;
+/// The same for health checks.
+const STANDBY_CHECKS_MAX: usize = 32;
 
 /// Fetches the reports of the other live nodes for the bucket with this name.
 pub type FetchPeerReports =
@@ -49,6 +52,8 @@ pub struct ReplicatorConfig {
     pub store: Arc<Store>,
     /// Holds the rules and targets.
     pub cluster_state: Arc<ClusterState>,
+    /// Divides the transfers to the standby among the owners of the buckets.
+    pub admission: Arc<AdmissionControl>,
     /// Reads encrypted versions.
     pub decryptor: Box<dyn VersionDecryptor>,
     /// The trust store for connections to targets.
@@ -112,6 +117,8 @@ impl Replicator {
                 node: config.node,
                 standby_throttle: Arc::default(),
                 standby_scans: Semaphore::new(STANDBY_SCANS_MAX),
+                standby_checks: Semaphore::new(STANDBY_CHECKS_MAX),
+                admission: config.admission,
             }),
             tls: config.tls,
             local_address: config.local_address,
@@ -180,7 +187,15 @@ impl Replicator {
                     {
                         Some(running)
                     }
-                    previous => self.start_link((name, bucket), target, previous),
+                    previous => {
+                        let mut others = links.values().chain(unused.values()).map(|it| &*it.link);
+                        let sibling = others.find(|link| {
+                            target.is_standby()
+                                && link.is_standby
+                                && link.config.endpoint == target.config.endpoint
+                        });
+                        self.start_link((name, bucket), target, previous, sibling)
+                    }
                 };
                 let Some(mut running) = running else { continue };
                 let share = |limit: u64| limit.saturating_mul(slots) / u64::from(Slot::COUNT);
@@ -200,19 +215,25 @@ impl Replicator {
         (name, bucket): (&str, &Bucket),
         target: &RemoteTarget,
         previous: Option<RunningLink>,
+        sibling: Option<&Link>,
     ) -> Option<RunningLink> {
         let log = |error: &s3_client::Error| {
             tracing::error!(bucket = name, arn = target.arn, %error, "invalid remote target");
         };
+        let mut remote = Remote::new(&target.config, &target.identity, &self.tls)
+            .inspect_err(log)
+            .ok()?;
+        // Idle connections for each of a tenant's buckets could use up the file descriptors.
+        if let Some(sibling) = sibling {
+            remote.share_connections(&sibling.remote);
+        }
         let link = Arc::new(Link {
             services: Arc::clone(&self.services),
             bucket: bucket.id(),
             bucket_name: name.to_owned(),
             target: target.id,
             config: target.config.clone(),
-            remote: Remote::new(&target.config, &target.identity, &self.tls)
-                .inspect_err(log)
-                .ok()?,
+            remote,
             meter: match previous {
                 Some(previous) => Arc::clone(&previous.link.meter),
                 None if target.is_standby() => Arc::new(Meter {

@@ -97,7 +97,8 @@ pub(crate) async fn create(
     let proposal = handler
         .cluster_state
         .create_bucket(principal, name, with_lock);
-    let (id, epoch) = proposal.await.map_err(|error| map_propose_error(&error))?;
+    let result = req.propose(handler, proposal).await?;
+    let (id, epoch) = result.map_err(|error| map_propose_error(&error))?;
     let created = Occurrence::of_bucket(EventName::BucketCreated, (op.bucket.as_str(), id), epoch);
     handler
         .notifier
@@ -116,7 +117,8 @@ pub(crate) async fn create(
 /// Creates or configures a bucket, within the caller's limits.
 async fn propose(handler: &S3Handler, req: &S3Request, command: Command) -> Result<Epoch, S3Error> {
     let principal = req.ctx.principal(&req.state);
-    let result = handler.cluster_state.propose_as(principal, command).await;
+    let proposal = handler.cluster_state.propose_as(principal, command);
+    let result = req.propose(handler, proposal).await?;
     result.map_err(|error| map_propose_error(&error))
 }
 
@@ -140,15 +142,14 @@ pub(crate) async fn delete(
 ) -> Result<S3Response, S3Error> {
     let bucket = req.bucket(&op.bucket)?;
     let (cluster_state, store) = (&handler.cluster_state, &handler.store);
-    match delete_bucket(
+    let deletion = delete_bucket(
         cluster_state,
         store,
         op.bucket.as_str(),
         bucket.id(),
         req.now,
-    )
-    .await
-    {
+    );
+    match req.propose(handler, deletion).await? {
         Ok(()) => {
             let (name, rules) = (op.bucket.as_str(), bucket.notification_rules());
             let removed = Occurrence::of_bucket(

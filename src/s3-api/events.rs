@@ -5,25 +5,28 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{Action, Identity, Resource};
+use auth::{Action, ConditionValues, Resource};
 use bytes::Bytes;
 use futures_util::future::ready;
 use futures_util::stream::{self, StreamExt};
 use http::StatusCode;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
-use notify::{ListenRequest, Occurrence, StreamSlot, bucket_of_line};
+use notify::{ListenRequest, Occurrence, subject_of_line};
 use s3_types::{ErrorCode, EventName, Op, S3Error};
 use store::StoredVersion;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use types::{BucketName, ByteRange, ObjectKey};
+use types::{BucketName, ByteRange, ObjectKey, VersionId};
 
 use crate::handler::S3Handler;
 use crate::request::S3Request;
+use crate::request::authorization::{look_up, version_conditions};
 use crate::response::S3Response;
 
 /// How often an idle stream sends a space, if the client requested no `ping`.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a stream counts after its end: the other nodes keep its listener for up to this long.
+const STREAM_LINGER: Duration = Duration::from_secs(30);
 /// The keep-alive for clients that requested a `ping`.
 const EMPTY_DOCUMENT: &str = "{\"Records\":null}\n";
 
@@ -64,20 +67,16 @@ pub(crate) fn listen(
         Op::ListenBucketNotification(op) => req.bucket(&op.bucket).map(|_| &op.listen)?,
         _ => return Err(ErrorCode::InternalError.into()),
     };
-    let user = match req.ctx.identity() {
-        // This keeps root apart from anonymous callers.
-        Identity::Root(_) => "*",
-        identity => identity.user().unwrap_or_default(),
-    };
-    let (permit, slot) = handler
-        .notifier
-        .stream_slots()
-        .acquire(user)
-        .ok_or_else(|| {
-            let message = "This node has too many recent event streams. Wait, or use another node.";
-            S3Error::new(ErrorCode::SlowDown, message)
-        })?;
-    req.body_state.admission.hold(permit);
+    if let Some(bucket) = op.bucket() {
+        check_listing_not_denied(
+            &req,
+            bucket,
+            params.filter.prefix.as_deref().unwrap_or_default(),
+        )?;
+    }
+    let connection = &req.body_state.admission;
+    let permit = connection.try_acquire(admission::Resource::EventStreams, 1)?;
+    connection.hold(permit.with_linger(STREAM_LINGER));
     let keep_alive = match params.ping {
         Some(interval) => (interval, EMPTY_DOCUMENT),
         None => (KEEP_ALIVE_INTERVAL, " "),
@@ -86,12 +85,12 @@ pub(crate) fn listen(
         lines: (handler.subscribe)(ListenRequest {
             bucket: op.bucket().map(|name| name.as_str().to_owned()),
             filter: params.filter.clone(),
+            account: connection.account(),
         }),
         keep_alive,
         handler: Arc::clone(handler),
         req,
         has_all_buckets: op.bucket().is_none(),
-        _slot: slot,
     };
     // Proxies may hold back the headers until the body starts.
     let first = stream::once(ready(Bytes::from(keep_alive.1)));
@@ -113,7 +112,6 @@ struct EventStream {
     handler: Arc<S3Handler>,
     req: S3Request,
     has_all_buckets: bool,
-    _slot: StreamSlot,
 }
 
 impl EventStream {
@@ -127,10 +125,7 @@ impl EventStream {
         };
         let authorized = self.req.reauthorize(&self.handler).await;
         authorized.ok()?;
-        let lines = match self.has_all_buckets {
-            true => self.without_denied_buckets(&lines).await,
-            false => lines,
-        };
+        let lines = self.without_denied_events(lines).await;
         Some(if lines.is_empty() {
             keep_alive.into()
         } else {
@@ -138,25 +133,76 @@ impl EventStream {
         })
     }
 
-    /// Removes the events of the buckets that the caller's policies exclude.
-    async fn without_denied_buckets(&mut self, lines: &[u8]) -> Bytes {
-        let (ctx, state) = (&self.req.ctx, &self.req.state);
-        let is_allowed = |name: BucketName| {
-            let bucket = Resource::Bucket(name);
-            ctx.check_not_denied(state, Action::ListenBucketNotification, &bucket)
-                .is_ok()
-                && ctx
-                    .authorize(state, Action::ListenNotification, bucket)
-                    .is_ok()
-        };
+    /// Removes the events that the caller's policies hide, and any that cannot be checked.
+    async fn without_denied_events(&self, lines: Bytes) -> Bytes {
         let mut allowed = Vec::new();
         for line in lines.split_inclusive(|byte| *byte == b'\n') {
-            ctx.yield_if_busy().await;
-            let name = bucket_of_line(line).and_then(|name| BucketName::parse(&name).ok());
-            if name.is_some_and(is_allowed) {
-                allowed.extend_from_slice(line);
+            self.req.ctx.yield_if_busy().await;
+            if self.check_event(line).await.is_some() {
+                allowed.push(line);
             }
         }
-        allowed.into()
+        // The original bytes stay charged to the caller until they are written.
+        if allowed.iter().map(|line| line.len()).sum::<usize>() == lines.len() {
+            return lines;
+        }
+        allowed.concat().into()
     }
+
+    /// Returns `None` if the caller is denied listening to, listing or reading an event's object.
+    async fn check_event(&self, line: &[u8]) -> Option<()> {
+        let S3Request { ctx, state, .. } = &self.req;
+        let (bucket, object) = subject_of_line(line)?;
+        let key = object.key.as_str();
+        let bucket = BucketName::parse(&bucket).ok()?;
+        if self.has_all_buckets {
+            let resource = Resource::Bucket(bucket.clone());
+            ctx.check_not_denied(state, Action::ListenBucketNotification, &resource)
+                .ok()?;
+            ctx.authorize(state, Action::ListenNotification, resource)
+                .ok()?;
+        }
+        check_listing_not_denied(&self.req, &bucket, key).ok()?;
+        if key.is_empty() {
+            return Some(());
+        }
+        if let Some(folder) = key.rfind('/').and_then(|end| key.get(..=end)) {
+            check_listing_not_denied(&self.req, &bucket, folder).ok()?;
+        }
+        let key = ObjectKey::parse(key).ok()?;
+        let version = VersionId::parse(&object.version_id).ok();
+        let resource = Resource::Object(bucket.clone(), key.clone());
+        let policies = ctx.policy_set(state, &resource).ok()?;
+        let mut tags = Vec::new();
+        if policies.uses_object_tags() && !object.e_tag.is_empty() {
+            // The tags of a version that was deleted or replaced are unknown, so it is omitted.
+            let id = state.buckets.get(bucket.as_str())?.id();
+            let found = look_up(&self.handler, id, &key, version.or(Some(VersionId::Null))).await;
+            tags = found
+                .ok()?
+                .filter(|found| object.describes(&found.header))?
+                .metadata
+                .tags;
+        }
+        let conditions = version_conditions(version, &tags);
+        for action in [Action::GetObject, Action::ListenBucketNotification] {
+            ctx.check_not_denied_by(&policies, action, &resource, &conditions)
+                .ok()?;
+        }
+        Some(())
+    }
+}
+
+/// Fails if a policy denies the listing of a prefix, whose keys a stream would reveal.
+fn check_listing_not_denied(
+    req: &S3Request,
+    bucket: &BucketName,
+    prefix: &str,
+) -> Result<(), S3Error> {
+    let resource = Resource::Bucket(bucket.clone());
+    let policies = req.ctx.policy_set(&req.state, &resource)?;
+    let mut keys = ConditionValues::default();
+    keys.set("s3:prefix", prefix);
+    req.ctx
+        .check_not_denied_by(&policies, Action::ListBucket, &resource, &keys)
 }

@@ -13,21 +13,12 @@ use notify::{ListenRequest, Notifier};
 use replication::Replicator;
 use s3_types::{Domains, ErrorCode, Owner, S3Error};
 use store::{Store, Upload};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use types::{BucketId, BucketName, ObjectKey, SequenceNumber};
 
 use crate::error::map_store_error;
 use crate::quota::Quotas;
 use crate::upload_id::UploadIds;
-
-/// Maximum total size of all buffered forms, in bytes.
-const FORM_BUFFER_BUDGET: usize = 128 << 20;
-
-/// Maximum total size of all large snowball archives in memory, and thus of each one, in bytes.
-pub(crate) const LARGE_ARCHIVE_BUDGET: usize = 256 << 20;
-
-/// The same for small archives. A slow upload of a large one does not delay them.
-const SMALL_ARCHIVE_BUDGET: usize = 128 << 20;
 
 /// Streams the selected events of all nodes as JSON lines, until the receiver is dropped or this
 /// node stops.
@@ -74,12 +65,6 @@ pub struct S3Handler {
     pub(crate) domains: Domains,
     pub(crate) body_idle_timeout: Duration,
     pub(crate) iam: Arc<Iam>,
-    /// Memory available for buffering POST forms; one permit per byte.
-    pub(crate) form_buffer_budget: Semaphore,
-    /// Memory available for extracting large snowball archives; one permit per byte.
-    pub(crate) large_archive_budget: Arc<Semaphore>,
-    /// The same for small ones.
-    pub(crate) small_archive_budget: Arc<Semaphore>,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) subscribe: EventSubscriber,
@@ -108,9 +93,6 @@ impl S3Handler {
             quotas: config.quotas,
             notifier: config.notifier,
             subscribe: config.subscribe,
-            form_buffer_budget: Semaphore::new(FORM_BUFFER_BUDGET),
-            large_archive_budget: Arc::new(Semaphore::new(LARGE_ARCHIVE_BUDGET)),
-            small_archive_budget: Arc::new(Semaphore::new(SMALL_ARCHIVE_BUDGET)),
             owner,
         }
     }

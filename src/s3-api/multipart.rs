@@ -20,7 +20,7 @@ use crate::error::map_store_error;
 use crate::expiration::{expiration_of, with_abort_date, with_expiration};
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum, to_stored_kind};
-use crate::object::lock::{check_max_retention, check_new_lock};
+use crate::object::lock::{check_new_lock, check_upload_retention};
 use crate::object::quota::estimate_charge;
 use crate::object::{
     check_preconditions, foreign, new_metadata, preconditions, store_versioning, with_version,
@@ -325,7 +325,7 @@ pub(crate) async fn complete(
     (expiration, status) = (None, None);
     let written = loop {
         attempts += 1;
-        let found = match load_with_parts(handler, bucket.id(), &op.key, id).await {
+        let (upload, mut parts) = match load_with_parts(handler, bucket.id(), &op.key, id).await {
             Err(store::Error::NoSuchUpload) => {
                 let etag = req.foreign.as_ref().and_then(|it| it.etag);
                 let etag = etag
@@ -337,10 +337,8 @@ pub(crate) async fn complete(
             }
             found => found.map_err(|error| map_store_error(&error))?,
         };
-        let (upload, mut parts) = found;
         presented.check(&upload.metadata)?;
-        let origin = upload.metadata.foreign_upload.map(|(_, origin)| origin);
-        check_max_retention(&bucket, upload.metadata.lock, origin, &req)?;
+        check_upload_retention(&bucket, &upload.metadata, &req)?;
         sse_mode = sse_for_completion(handler, object, &req, &upload, &mut requested).await?;
         let sse_mode = sse_mode.as_ref();
         sse::decrypt_part_digests(handler, object, sse_mode, extents(&mut parts))?;

@@ -8,6 +8,8 @@ pub(crate) mod lock;
 pub(crate) mod quota;
 pub(crate) mod tagging;
 
+use std::sync::OnceLock;
+
 use auth::Action;
 use futures_util::StreamExt;
 use http::StatusCode;
@@ -699,16 +701,19 @@ pub(crate) async fn delete_many(
         let objects = objects.map(|entry| (entry.key.clone(), entry.version.clone()));
         cell.set_objects(RequestObjects(objects.collect()));
     }
+    // The first authorized entry counts the request against the rate limit of the bucket.
+    let charged = &OnceLock::new();
     let run_entry = |entry: &s3_types::DeleteEntry| {
         let object = entry.object.clone();
         let (req, bucket) = (&req, &op.bucket);
-        async move { delete_entry(handler, req, bucket, object?).await }
+        async move { delete_entry(handler, req, bucket, object?, charged).await }
     };
     let results: Vec<Result<Deleted, S3Error>> = futures_util::stream::iter(&request.entries)
         .map(run_entry)
         .buffered(CONCURRENT_DELETES)
         .collect()
         .await;
+    charged.get().cloned().transpose()?;
     let outcomes: Vec<DeleteOutcome<'_>> = request
         .entries
         .iter()
@@ -729,6 +734,7 @@ async fn delete_entry(
     req: &S3Request,
     bucket: &BucketName,
     object: ObjectToDelete,
+    charged: &OnceLock<Result<(), S3Error>>,
 ) -> Result<Deleted, S3Error> {
     let action = match object.version {
         None => Action::DeleteObject,
@@ -737,6 +743,7 @@ async fn delete_entry(
     let version = (bucket, &object.key, object.version);
     req.ctx.yield_if_busy().await;
     req.authorize(handler, action, version).await?;
+    charged.get_or_init(|| req.charge_bucket(bucket)).clone()?;
     let object_ref = (req.bucket(bucket)?.id(), &object.key);
     let conditions = object
         .if_match

@@ -56,7 +56,7 @@ pub(crate) struct S3Request {
     /// The request's authorization. `None` for `DeleteObjects`, whose entries are authorized
     /// individually.
     pub(crate) grant: Option<Grant>,
-    /// The operation of a PUT, POST, forced delete or event stream, to authorize it again later.
+    /// The operation of a request that can take long, to authorize it again later.
     pub(crate) write_op: Option<Box<Op>>,
     /// The caller and condition values.
     pub(crate) ctx: Arc<RequestContext>,
@@ -170,6 +170,34 @@ impl S3Request {
     /// Returns the guardrails that the request's changes must respect.
     pub(crate) fn guardrails(&self) -> iam::Guardrails {
         self.ctx.guardrails().for_changes(&self.state)
+    }
+
+    /// Counts the request against the rate limit of a bucket that it is authorized to use.
+    pub(crate) fn charge_bucket(&self, name: &BucketName) -> Result<(), S3Error> {
+        if !self.state.buckets.contains_key(name.as_str()) {
+            return Ok(());
+        }
+        self.body_state
+            .admission
+            .charge_bucket(name.as_str(), &self.state.rate_limits)
+    }
+
+    /// Runs a change of the cluster state within the caller's share of proposals.
+    pub(crate) async fn propose<F: Future>(
+        &self,
+        handler: &S3Handler,
+        proposal: F,
+    ) -> Result<F::Output, S3Error> {
+        let permit = self.body_state.admission.begin_proposal().await?;
+        let authorized = async {
+            if !self.is_authorization_current(handler) {
+                Box::pin(self.authorize_now(handler)).await?;
+            }
+            Ok(proposal.await)
+        };
+        let result = authorized.await;
+        permit.finish();
+        result
     }
 
     /// Reads the request's XML or JSON body, then authorizes the request again.
@@ -311,8 +339,7 @@ impl S3Handler {
             condition_keys::describe(&mut keys, &request, document, self.region(), now);
             keys
         });
-        let ctx = Arc::new(ctx);
-        info.ctx = Some(Arc::clone(&ctx));
+        let ctx = Arc::clone(info.ctx.insert(Arc::new(ctx)));
         let state = authenticated.state;
         let write = (op, request.foreign.as_ref());
         let grant = authorization::authorize_op(self, &ctx, &state, write, action).await?;
@@ -324,14 +351,11 @@ impl S3Handler {
         }
         check_keys_are_protected(&request, client)?;
         let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
-        let is_checked_again = matches!(head.method, Method::PUT | Method::POST)
-            || request.extension == Some(Extension::ForceDelete)
-            || op.is_listen();
         let mut req = S3Request {
             grant,
             event_context: (self.may_cause_event(head, op, &state))
                 .then(|| event_context(head, (&ctx, &state), (client, now), info)),
-            write_op: is_checked_again.then(|| Box::new(op.clone())),
+            write_op: is_checked_again(&head.method, &request).then(|| Box::new(op.clone())),
             ctx,
             now,
             state,
@@ -349,6 +373,9 @@ impl S3Handler {
         };
         if req.document.is_some() {
             req.reauthorize(self).await?;
+        }
+        if let Some(bucket) = op.bucket().filter(|_| req.grant.is_some()) {
+            req.charge_bucket(bucket)?;
         }
         tracing::trace!(grant = ?req.grant, "request authorized");
         Ok((request.op, req))
@@ -382,6 +409,14 @@ impl S3Handler {
         authenticated.state = self.cluster_state.view();
         Ok(())
     }
+}
+
+/// Returns whether a request can wait or run for so long that it is authorized again.
+fn is_checked_again(method: &Method, request: &s3_types::Request) -> bool {
+    matches!(*method, Method::PUT | Method::POST)
+        || (method == Method::DELETE && request.op.key().is_none())
+        || request.extension == Some(Extension::ForceDelete)
+        || request.op.is_listen()
 }
 
 /// Rejects customer-provided encryption keys on a plain connection.

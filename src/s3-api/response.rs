@@ -3,12 +3,14 @@
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use admission::Connection;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::BoxStream;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName};
 use http::{HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
+use s3_types::S3Error;
 use tracing::Span;
 
 /// A stream of object data.
@@ -127,6 +129,14 @@ impl S3Response {
     ) -> Self {
         *self.inner.body_mut() = ResponseBody::Unsized(stream);
         self
+    }
+
+    /// Charges an in-memory body to the caller until it is sent, or fails with `SlowDown`.
+    pub(crate) fn charge_memory(mut self, connection: &Connection) -> Result<Self, S3Error> {
+        if let ResponseBody::Full(Some(document)) = self.inner.body_mut() {
+            *document = connection.charge_response(std::mem::take(document))?;
+        }
+        Ok(self)
     }
 
     /// Returns the in-memory body, discarding status and headers.

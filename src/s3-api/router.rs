@@ -5,6 +5,7 @@ mod stale;
 
 use std::sync::Arc;
 
+use admission::Connection;
 use auth::{Endpoint, Identity, RequestView};
 use cluster_state::BucketSetting;
 use futures_util::future::BoxFuture;
@@ -12,8 +13,8 @@ use http::header::{CONNECTION, EXPECT, HeaderName, SERVER, VARY, X_CONTENT_TYPE_
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use iam::{
-    ClientConnection, IncomingBody, REQUEST_ID, RequestInfo, admission_of, new_request_id,
-    request_span, run_to_completion,
+    ClientConnection, IncomingBody, REQUEST_ID, RequestInfo, new_request_id, request_span,
+    run_to_completion,
 };
 use s3_types::{ErrorCode, Extension, Op, S3Error};
 use tracing::Instrument;
@@ -56,7 +57,7 @@ impl S3Handler {
         let id = new_request_id();
         let (request_id, span) = (id.to_string(), request_span(id));
         let tracker = head.extensions.get().cloned();
-        let body_state = match admission_of(&head) {
+        let body_state = match Connection::of(&head) {
             Ok(admission) => BodyState::new(&incoming, self.body_idle_timeout, admission, tracker),
             Err(error) => return self.error_response(&error, &head, &request_id).finish(),
         };
@@ -69,7 +70,11 @@ impl S3Handler {
             ..RequestInfo::default()
         };
         let result = self.handle(&head, client, (incoming, &body_state), &mut info);
-        let result = result.instrument(span).await;
+        let mut result = result.instrument(span).await;
+        // A write has taken effect by now. The charge for its body covers its response.
+        if head.method == Method::GET {
+            result = result.and_then(|response| response.charge_memory(&body_state.admission));
+        }
         info.record_error(result.as_ref().err(), &head);
         // Unread body bytes would be parsed as the next request.
         let close = skipped_continue || (result.is_err() && !body_state.is_complete());
@@ -123,9 +128,13 @@ impl S3Handler {
         let authenticate = |now| self.iam.authenticate(&view, &self.domains, endpoint, now);
         let mut is_stale = is_stale(&self.cluster_state);
         let mut authenticated = authenticate(now).await?;
-        body_state
-            .admission
-            .record_identity(&authenticated.identity);
+        let admission = &body_state.admission;
+        let bucket = request
+            .as_ref()
+            .ok()
+            .and_then(|request| request.op.bucket());
+        self.iam.admit(admission, &authenticated, bucket).await?;
+        self.iam.end_on_revocation(admission, &authenticated, now);
         let request = request?;
         info.operation = Some(request.op.name());
         info.extension = request.extension_name();
@@ -146,18 +155,12 @@ impl S3Handler {
             ))
             .await;
         }
-        // Some bodies are read before authorization. Any caller could hold a request slot by
-        // withholding them, so an anonymous request acquires one later, in `authorize_request`.
-        // A user's event stream would hold it indefinitely, and has a limit of its own.
-        let skips_slot = match authenticated.identity {
-            Identity::Anonymous => EarlyDocument::parser(&request.op).is_some(),
-            _ => request.op.is_listen(),
-        };
-        if !skips_slot && body_state.admission.acquire_request_slot().await? {
-            (now, is_stale) = (
-                self.cluster_state.now(),
-                stale::is_stale(&self.cluster_state),
-            );
+        admission.charge_user()?;
+        if takes_slot_first(&request.op, &authenticated.identity)
+            && admission.acquire_request_slot().await?
+        {
+            now = self.cluster_state.now();
+            is_stale = stale::is_stale(&self.cluster_state);
             authenticated = authenticate(now).await?;
         }
         let body = (Some(incoming), body_state);
@@ -189,8 +192,10 @@ impl S3Handler {
             Op::CreateBucket(op) => bucket::create(self, op, req).await,
             Op::HeadBucket(op) => bucket::head(self, &op, &req),
             Op::DeleteBucket(op) => {
-                let handler = Arc::clone(self);
-                run_to_completion(async move { bucket::delete(&handler, &op, &req).await }).await
+                let (handler, connection) =
+                    (Arc::clone(self), Arc::clone(&req.body_state.admission));
+                let work = async move { bucket::delete(&handler, &op, &req).await };
+                run_to_completion(connection.keep_charged(work)).await
             }
             Op::GetBucketLocation(op) => bucket::get_location(self, &op, &req),
             Op::GetBucketVersioning(op) => bucket::get_versioning(&op, &req),
@@ -284,8 +289,10 @@ impl S3Handler {
                 with_keep_alive(async move { copy::part(&handler, &op, &req).await }).await
             }
             Op::AbortMultipartUpload(op) => {
-                let handler = Arc::clone(self);
-                run_to_completion(async move { multipart::abort(&handler, &op, &req).await }).await
+                let (handler, connection) =
+                    (Arc::clone(self), Arc::clone(&req.body_state.admission));
+                let work = async move { multipart::abort(&handler, &op, &req).await };
+                run_to_completion(connection.keep_charged(work)).await
             }
             Op::NotImplemented(op) => Err(S3Error::not_implemented(op.name)),
         }
@@ -300,8 +307,10 @@ impl S3Handler {
         match (extension, op) {
             (Extension::ForceDelete, Op::DeleteBucket(op)) => {
                 force_delete::empty_bucket(self, &op.bucket, &mut req).await?;
-                let handler = Arc::clone(self);
-                run_to_completion(async move { bucket::delete(&handler, &op, &req).await }).await
+                let (handler, connection) =
+                    (Arc::clone(self), Arc::clone(&req.body_state.admission));
+                let work = async move { bucket::delete(&handler, &op, &req).await };
+                run_to_completion(connection.keep_charged(work)).await
             }
             (Extension::ForceDelete, Op::DeleteObject(op)) => {
                 force_delete::delete_tree(self, &op, &mut req).await
@@ -342,6 +351,18 @@ impl S3Handler {
             response = response.with_header(name.clone(), value);
         }
         response
+    }
+}
+
+/// Returns whether a request acquires its request slot before it is authorized.
+///
+/// Some bodies are read before authorization. Any caller could hold a request slot by withholding
+/// them, so an anonymous request acquires one later. A user's event stream would hold it
+/// indefinitely, and has a limit of its own.
+fn takes_slot_first(op: &Op, caller: &Identity) -> bool {
+    match caller {
+        Identity::Anonymous => EarlyDocument::parser(op).is_none(),
+        _ => !op.is_listen(),
     }
 }
 

@@ -183,6 +183,11 @@ impl S3Client {
         })
     }
 
+    /// Uses the connection pool of another client, with its TLS and resolver settings.
+    pub fn share_connections(&mut self, other: &Self) {
+        self.client = other.client.clone();
+    }
+
     /// Returns the name of the endpoint.
     pub fn name(&self) -> &str {
         &self.alias

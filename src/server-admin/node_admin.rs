@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use admin_api::ServiceAction;
+use admin_types::tenants::{Activity, Scope};
 use proto::admin::{self as pb, JsonDocument, Request, Response};
 use proto::{Convert, Empty};
 use rpc::{CallError, RpcFuture, RpcHandler};
@@ -15,6 +16,9 @@ use server_update::Updater;
 use types::NodeId;
 
 use crate::speedtest::{drives, network, objects};
+
+/// How many users or buckets a node reports.
+const ACTIVITY_ENTRIES_MAX: usize = 1000;
 
 /// Handles the admin requests of other nodes.
 pub(crate) struct NodeAdminService(pub(crate) Arc<LocalNode>, pub(crate) Arc<Updater>);
@@ -83,6 +87,12 @@ async fn execute(
         Request::GetMetricsHistory(pb::MetricsHistoryRequest { since_s, step_s }) => {
             Response::GetMetricsHistory(to_document(&node.samples.downsample(since_s, step_s))?)
         }
+        Request::GetActivity(request) => {
+            Response::GetActivity(to_document(&activity(node, request))?)
+        }
+        Request::GetRateClaims(_) => {
+            Response::GetRateClaims(to_document(&node.sources.admission.meters().claims())?)
+        }
         Request::Profile(request) => Response::Profile(pb::ProfileResponse {
             reports: node.profiler.run(decode(request)?).await?,
         }),
@@ -106,6 +116,19 @@ async fn execute(
             data: network::send(decode(request.len)?)?.into(),
         }),
     })
+}
+
+/// Returns the busiest users or buckets of this node.
+pub(crate) fn activity(node: &LocalNode, request: pb::ActivityRequest) -> Vec<Activity> {
+    let scope = if request.buckets {
+        Scope::Bucket
+    } else {
+        Scope::User
+    };
+    admission::busiest(
+        node.sources.admission.meters().activity(scope),
+        ACTIVITY_ENTRIES_MAX,
+    )
 }
 
 fn health(node: &LocalNode) -> pb::HealthResponse {

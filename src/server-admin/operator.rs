@@ -7,8 +7,8 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use admission::Connection;
 use futures_util::future::LocalBoxFuture;
-use iam::Admission;
 use proto::operator::operator_response::Kind as Outcome;
 use proto::{Convert, Empty, Message, convert_oneof, operator as pb};
 use rpc::{JoinError, JoinKey, MismatchLogger, OPERATOR_ALPN, RpcServer};
@@ -18,7 +18,6 @@ use serde_json::json;
 use server_cluster::root_key::RootKey;
 use server_config::RemoteNode;
 use server_drives::discovery::find_local_secret;
-use server_http::admission::Connection;
 use server_http::listen::{AlpnHandler, ConnectionFuture};
 use server_node::local_node::LocalNode;
 use server_telemetry::request_log::audit::AuditEvent;

@@ -6,14 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use admission::Connection;
 use cluster_state::Credential;
 use futures_util::future::BoxFuture;
-use iam::Admission;
 use parking_lot::Mutex;
 use rpc::{JOIN_ALPN, JoinError, JoinKey, MismatchLogger, NODE_ALPN, Peers, RpcServer};
 use rustls::ServerConfig;
 use server_drives::discovery::random;
-use server_http::admission::Connection;
 use server_http::listen::{AlpnHandler, ConnectionFuture};
 use server_telemetry::request_log::{AuthFailures, RequestSinks, peer_address};
 use tokio_rustls::server::TlsStream;

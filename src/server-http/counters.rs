@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use admission::AdmissionControl;
 use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts};
 use s3_api::{BucketStats, TTFB_SECONDS};
 
-use crate::admission::AdmissionControl;
 use crate::client_load::ClientLoad;
 use crate::console_counters::ConsoleCounters;
 
@@ -68,7 +68,7 @@ impl Metrics {
             "Cumulative distribution of the time to first byte, in seconds.",
         );
         Ok(Self {
-            admission: Arc::new(AdmissionControl::new()),
+            admission: Arc::default(),
             demand: Arc::default(),
             started: Instant::now(),
             started_at: SystemTime::now(),

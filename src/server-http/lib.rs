@@ -9,7 +9,6 @@
 //! - A panic in a request handler does not stop the server.
 //! - Forwarding headers are accepted only from trusted proxies.
 
-pub mod admission;
 pub mod client_load;
 pub mod console_counters;
 pub mod cors;

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::ClientCertificate;
+use admission::Connection;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use http::{Extensions, Request, Response};
@@ -26,7 +27,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use iam::{Admission, IncomingBody};
+use iam::IncomingBody;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use server_config::{Address, Limits};
@@ -40,7 +41,6 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ProtocolVersion;
 
-use crate::admission::Connection;
 use crate::counters::Metrics;
 use handshake::ConnectionKind;
 use request::{InFlightGuard, respond};
@@ -457,7 +457,7 @@ impl<S: Service> HttpServer<S> {
             if let Some(client_cert) = &client_cert {
                 request.extensions_mut().insert(client_cert.clone());
             }
-            let admission = Arc::clone(admission_entry) as Arc<dyn Admission>;
+            let admission = Arc::clone(admission_entry);
             request.extensions_mut().insert(admission);
             let guard = InFlightGuard::new(Arc::clone(&activity), Arc::clone(&self.metrics));
             respond(
@@ -476,15 +476,21 @@ impl<S: Service> HttpServer<S> {
             .serve_connection(TokioIo::new(stream), service);
         let mut connection = pin!(connection);
         let result = tokio::select! {
-            result = connection.as_mut() => result,
+            result = admission_entry.run(connection.as_mut()) => result,
             () = wait_for_stop(&mut stop) => {
                 activity.begin_shutdown();
                 connection.as_mut().graceful_shutdown();
-                connection.await
+                admission_entry.run(connection).await
             }
         };
-        if let Err(error) = result {
-            tracing::debug!(address = %caller.address, %error, "connection ended with an error");
+        let address = caller.address;
+        match result {
+            Some(Ok(())) => {}
+            Some(Err(error)) => tracing::debug!(%address, %error, "connection ended with an error"),
+            None => {
+                let user = admission_entry.account().user;
+                tracing::info!(%address, user = &*user, "ended a request with a revoked credential");
+            }
         }
     }
 }

@@ -18,6 +18,7 @@ pub mod maintenance_context;
 pub mod metrics_sampler;
 pub mod node_admin_client;
 mod node_faults;
+pub mod rate_limits;
 pub mod rebalance;
 pub mod rebuild;
 pub mod reloadable;

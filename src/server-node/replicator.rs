@@ -12,13 +12,13 @@ use s3_api::ReplicationDecryptor;
 use store::Store;
 
 use crate::node_admin_client::NodeAdminClient;
+use crate::streaming::EventSources;
 
-/// Creates the replicator of the node with the address `node`. It trusts the system's CAs and those
-/// in `ca_paths`.
+/// Creates the replicator of this node. It trusts the system's CAs and those in `ca_paths`.
 pub fn new_replicator(
     (cluster_state, store, keyring): (&Arc<ClusterState>, &Arc<Store>, &Arc<Keyring>),
     admin_client: Option<NodeAdminClient>,
-    node: &str,
+    sources: &EventSources,
     (listening, serves_tls): (&[SocketAddr], bool),
     ca_paths: &[PathBuf],
 ) -> Arc<Replicator> {
@@ -27,7 +27,8 @@ pub fn new_replicator(
         cluster_state: Arc::clone(cluster_state),
         decryptor: Box::new(ReplicationDecryptor::new(store, cluster_state, keyring)),
         tls: server_certs::trust::client_config(ca_paths),
-        node: node.to_owned(),
+        node: sources.node_info.node.clone(),
+        admission: Arc::clone(&sources.admission),
         local_address: listening.first().copied().map(to_connectable),
         serves_tls,
         fetch_peer_reports: Box::new(move |bucket| {

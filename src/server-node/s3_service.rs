@@ -2,10 +2,12 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
+use admission::{Connection, Traffic};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use iam::IncomingBody;
@@ -22,6 +24,8 @@ use tokio::sync::watch;
 const MEMORY_PER_REQUEST: u64 = 8 << 20;
 const REQUESTS_MIN: usize = 4;
 const REQUESTS_MAX: usize = 512;
+/// Under a bandwidth limit, a response is sent in pieces of this size, to keep the pauses short.
+const PACED_PIECE_LEN: usize = 32 << 10;
 
 /// Returns the default number of request slots for a process that may use `memory` bytes.
 pub fn default_request_slots(memory: u64) -> usize {
@@ -75,6 +79,7 @@ impl Service for S3Service {
         let load = self.metrics.demand.track_request();
         let tracker = self.metrics.buckets.track_request();
         request.extensions_mut().insert(tracker.clone());
+        let connection = request.extensions().get::<Arc<Connection>>().cloned();
         let response = self.handler.call(request, caller).await;
         tracker.record_response(response.status().as_u16(), started.elapsed());
         let operation = operation(response.extensions());
@@ -82,6 +87,9 @@ impl Service for S3Service {
         let is_listening = operation.is_some_and(|name| name.starts_with("Listen"));
         response.map(|body| TrackedBody {
             body,
+            traffic: connection.and_then(|connection| connection.traffic()),
+            unsent: Bytes::new(),
+            pause: None,
             operation,
             tracker,
             metrics: Arc::clone(&self.metrics),
@@ -90,13 +98,37 @@ impl Service for S3Service {
     }
 }
 
-/// A response body that counts its bytes, and counts as client load until it ends.
+/// A response body that counts and paces its bytes, and counts as client load until it ends.
 pub struct TrackedBody {
     body: ResponseBody,
+    traffic: Option<Arc<Traffic>>,
+    /// Data that was read from `body`, and waits for bandwidth.
+    unsent: Bytes,
+    /// Ends when the next piece of `unsent` may be sent.
+    pause: Option<BoxFuture<'static, ()>>,
     operation: Option<&'static str>,
     tracker: BucketRequest,
     metrics: Arc<Metrics>,
     _load: Option<ClientLoadGuard>,
+}
+
+impl TrackedBody {
+    /// Returns the next part of `unsent` once the bandwidth limits allow it.
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<Bytes> {
+        let is_limited = |traffic: &&Arc<Traffic>| {
+            self.pause.is_some() || !traffic.try_transfer(self.unsent.len())
+        };
+        let Some(traffic) = self.traffic.as_ref().filter(is_limited).cloned() else {
+            return Poll::Ready(std::mem::take(&mut self.unsent));
+        };
+        let len = self.unsent.len().min(PACED_PIECE_LEN);
+        let pause = self
+            .pause
+            .get_or_insert_with(|| Box::pin(async move { traffic.transfer(len).await }));
+        ready!(pause.as_mut().poll(context));
+        self.pause = None;
+        Poll::Ready(self.unsent.split_to(len))
+    }
 }
 
 impl Body for TrackedBody {
@@ -107,24 +139,32 @@ impl Body for TrackedBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        let polled = Pin::new(&mut self.body).poll_frame(context);
-        if let (Poll::Ready(Some(Err(_))), Some(operation)) = (&polled, self.operation) {
-            self.metrics.record_aborted_response(operation);
-            self.tracker.record_aborted_response();
+        if self.unsent.is_empty() {
+            let polled = ready!(Pin::new(&mut self.body).poll_frame(context));
+            if let (Some(Err(_)), Some(operation)) = (&polled, self.operation) {
+                self.metrics.record_aborted_response(operation);
+                self.tracker.record_aborted_response();
+            }
+            let Some(Ok(frame)) = polled else {
+                return Poll::Ready(polled);
+            };
+            // S3 responses have no trailers.
+            self.unsent = frame.into_data().unwrap_or_default();
         }
-        if let Poll::Ready(Some(Ok(frame))) = &polled {
-            self.tracker
-                .record_sent(frame.data_ref().map_or(0, Bytes::len));
-        }
-        polled
+        let piece = ready!(self.poll_piece(context));
+        self.tracker.record_sent(piece.len());
+        Poll::Ready(Some(Ok(Frame::data(piece))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.unsent.is_empty() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        let unread = self.body.size_hint().exact();
+        unread.map_or_else(SizeHint::default, |len| {
+            SizeHint::with_exact(len + self.unsent.len() as u64)
+        })
     }
 }
 

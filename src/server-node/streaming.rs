@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use admin_api::{StreamRequest, TraceKind};
 use admin_types::diagnostics::LogEntry;
+use admission::AdmissionControl;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
@@ -37,6 +38,8 @@ const LISTEN_LINES_MAX: usize = 1;
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Approximate size limit of a poll response, in bytes.
 const BATCH_LEN: usize = 512 * 1024;
+/// The same for bucket events. The client's node holds one batch per stream and peer.
+const LISTEN_BATCH_LEN: usize = 64 * 1024;
 /// How long a peer's feed is retained without a poll.
 const REMOTE_FEED_TTL: Duration = Duration::from_secs(15);
 /// Delay after a failed poll.
@@ -50,6 +53,8 @@ pub struct EventSources {
     pub sinks: Arc<RequestSinks>,
     /// The source of bucket events.
     pub notifier: Arc<Notifier>,
+    /// Charges buffered events to their listeners.
+    pub admission: Arc<AdmissionControl>,
     pub(crate) log_buffer: Arc<LogBuffer>,
     /// Drive traces and heal traces, in that order.
     traces: [TraceChannel; 2],
@@ -96,6 +101,7 @@ impl EventSources {
         node_info: NodeContext,
         sinks: Arc<RequestSinks>,
         notifier: Arc<Notifier>,
+        admission: Arc<AdmissionControl>,
         log_buffer: Arc<LogBuffer>,
         traces: [TraceChannel; 2],
     ) -> Arc<Self> {
@@ -103,6 +109,7 @@ impl EventSources {
             node_info,
             sinks,
             notifier,
+            admission,
             log_buffer,
             traces,
             remote_feeds: SyncMutex::default(),
@@ -114,7 +121,10 @@ impl EventSources {
         let events = match filter {
             StreamRequest::Trace { kinds, .. } => self.trace(filter, kinds),
             StreamRequest::Listen(request) => {
-                return self.notifier.listeners().subscribe(request.clone());
+                return self
+                    .notifier
+                    .listeners()
+                    .subscribe(request.clone(), &self.admission);
             }
             StreamRequest::Logs { last, .. } => {
                 event_stream(self.log_buffer.subscribe(*last), move |line| {
@@ -220,7 +230,11 @@ impl EventSources {
             };
             let mut feed = feed.lock().await;
             let (mut batch, mut wait) = (Vec::new(), LONG_POLL_TIMEOUT);
-            while batch.len() < BATCH_LEN {
+            let len_max = match filter {
+                StreamRequest::Listen(_) => LISTEN_BATCH_LEN,
+                _ => BATCH_LEN,
+            };
+            while batch.len() < len_max {
                 let Ok(Some(line)) = timeout(wait, feed.next()).await else {
                     break;
                 };

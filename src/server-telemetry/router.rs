@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use admission::Connection;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body;
 use http_body_util::{Either, Full};
-use iam::{Admission, IncomingBody, RequestInfo, ScrapeError};
+use iam::{IncomingBody, RequestInfo, ScrapeError};
 use s3_types::ErrorCode;
 use server_config::MetricsAccess;
 use server_http::counters::Metrics;
@@ -112,13 +113,14 @@ impl<N: MonitoredNode, S: Service> Router<N, S> {
     fn account_for_page(
         &self,
         page: Response<Full<Bytes>>,
-        admission: &dyn Admission,
+        admission: &Connection,
     ) -> Response<Full<Bytes>> {
         if self.metrics_access == MetricsAccess::Token {
             admission.mark_authenticated();
+            return page;
         }
         let len = usize::try_from(page.body().size_hint().lower()).unwrap_or(usize::MAX);
-        if admission.reserve_memory(len).is_ok() {
+        if admission.try_reserve_memory(len).is_ok() {
             return page;
         }
         let text = "too many unauthenticated requests; retry later\n";
@@ -156,11 +158,11 @@ impl<N: MonitoredNode, S: Service> Service for Router<N, S> {
             {
                 *handled.status_mut() = StatusCode::PRECONDITION_FAILED;
             }
-            if let Some(admission) = request.extensions().get::<Arc<dyn Admission>>()
+            if let Some(admission) = request.extensions().get::<Arc<Connection>>()
                 && handled.status().is_success()
                 && Section::parse(uri.path()).is_some()
             {
-                handled = self.account_for_page(handled, &**admission);
+                handled = self.account_for_page(handled, admission);
             }
             return handled.map(Either::Left);
         }

@@ -229,7 +229,8 @@ async fn run(
         effective_config(&config, &started.cluster_state.view().settings.current).maintenance;
     let (rate_tx, rate_rx) = watch::channel(rate);
     let rate: MaintenanceConfigWatch = rate_rx.into();
-    let sources = event_sources(&config, &started, notifier, log_buffer, auth_failures)?;
+    let counters = (&*metrics, auth_failures);
+    let sources = event_sources(&config, &started, notifier, log_buffer, counters)?;
     let telemetry = (&*metrics, &sources.sinks);
     let mut background =
         BackgroundTasks::start(&config, &rate, telemetry, &mut started, keyring, control);
@@ -388,7 +389,7 @@ fn build_node(
     let replicator = new_replicator(
         (&started.cluster_state, &started.store, &background.keyring),
         admin_client.clone(),
-        &sources.node_info.node,
+        &sources,
         (&listening, certificates.is_some()),
         &config.webhooks.ca_paths,
     );
@@ -421,6 +422,7 @@ fn build_node(
             .node
             .get_or_init(|| Arc::<LocalNode>::downgrade(&node));
     }
+    server_node::rate_limits::spawn(&node);
     node
 }
 
@@ -444,7 +446,7 @@ fn event_sources(
     started: &StartedNode,
     notifier: Arc<Notifier>,
     log_buffer: Arc<LogBuffer>,
-    auth_failures: Arc<AuthFailures>,
+    (metrics, auth_failures): (&Metrics, Arc<AuthFailures>),
 ) -> io::Result<Arc<EventSources>> {
     let node_info = NodeContext {
         deployment: started.cluster_state.view().deployment.clone(),
@@ -461,7 +463,12 @@ fn event_sources(
     let drives = drives.map(|handle| (handle.path(), &handle.tracer));
     let traces = storage_trace::install(drives, &started.store, &started.cluster_state);
     Ok(EventSources::new(
-        node_info, sinks, notifier, log_buffer, traces,
+        node_info,
+        sinks,
+        notifier,
+        Arc::clone(&metrics.admission),
+        log_buffer,
+        traces,
     ))
 }
 

@@ -15,7 +15,15 @@ import pytest
 from minio.crypto import encrypt
 
 from harness import MIB, NO_RETRIES, SECRET, Server, assert_equal, assert_error, body, sign, wait_until
-from harness.floods import FORM_HEAD, TAGGING_HEAD, bulk_delete, public_bucket
+from harness.floods import (
+    FORM_HEAD,
+    TAGGING_HEAD,
+    admission,
+    bulk_delete,
+    open_connections,
+    public_bucket,
+    wait_for_responses,
+)
 from harness.iam import admin, new_policy, new_user, statement
 from harness.raw_http import Response, request_head
 
@@ -26,21 +34,6 @@ FEW_SLOTS = {
     "SARSEN_API_REQUESTS_DEADLINE": "1s",
     "SARSEN_PROMETHEUS_AUTH_TYPE": "public",
 }
-
-
-@contextlib.contextmanager
-def open_connections(server, requests):
-    """Sends each request on its own connection, without reading the responses."""
-    with contextlib.ExitStack() as stack:
-        connections = []
-        for request in requests:
-            connection = stack.enter_context(socket.socket())
-            connections.append(connection)
-            connection.settimeout(30)
-            connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
-            connection.connect(("127.0.0.1", server.port))
-            connection.sendall(request)
-        yield connections
 
 
 def presigned_head(server, method, bucket, key):
@@ -149,16 +142,6 @@ def node(small_node):
     return small_node
 
 
-def admission(server, metric, limit):
-    return server.sample("node", f'sarsen_admission_{metric}{{limit="{limit}"')
-
-
-def wait_for_responses(connections):
-    """Waits until a response has begun on each connection, without reading it."""
-    for connection in connections:
-        connection.recv(1, socket.MSG_PEEK)
-
-
 def test_unauthenticated_requests_without_their_body_take_no_slot(node):
     bucket = public_bucket(node, "s3:GetObject")
     node.client().put_object(Bucket=bucket, Key="k", Body=b"public")
@@ -220,13 +203,15 @@ def test_unread_admin_responses_keep_their_slot_until_it_is_needed():
         # Pipelined responses of about 130 KB fill the socket buffers.
         with open_connections(node, [request * 60] * 4) as connections:
             wait_for_responses(connections)
-            # The count includes the four clients and the scrape.
-            wait_until("a stalled client is disconnected", lambda: admission(node, "used", "connections") < 5, 60)
-            assert_equal(
-                node.signed_request("GET", "/minio/admin/v3/list-canned-policies")[0],
-                200,
-                "status of another admin request",
-            )
+            wait_until("all slots are held", lambda: admission(node, "used", "admin_requests") == 4, 60)
+
+            def displaces_a_client():
+                status = node.signed_request("GET", "/minio/admin/v3/list-canned-policies")[0]
+                assert_equal(status, 200, "status of another admin request")
+                # The count includes the four clients and the scrape.
+                return admission(node, "used", "connections") < 5
+
+            wait_until("a stalled client is disconnected", displaces_a_client, 60)
 
 
 def test_bulk_delete_does_not_echo_an_overlong_key_or_version(node):

@@ -2,6 +2,8 @@
 
 use auth::{Action, ConditionValues, Resource};
 use s3_types::{ErrorCode, S3Error, parse_lifecycle};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
 use types::{BucketName, ObjectKey};
 
 use crate::context::AdminContext;
@@ -47,5 +49,15 @@ pub(crate) async fn lifecycle(
         }
     }
     let report = ctx.deployment.dry_run_lifecycle(bucket, rules, marker);
-    json_response(&report.await?)
+    // The caller chooses the rules and the versions, so one key can take seconds to evaluate.
+    let (_cancel_on_drop, cancelled) = oneshot::channel::<()>();
+    let scan = async {
+        tokio::select! {
+            biased;
+            _ = cancelled => None,
+            report = report => Some(report),
+        }
+    };
+    let report = ctx.run_blocking(|| Handle::current().block_on(scan)).await;
+    json_response(&report.ok_or(ErrorCode::InternalError)??)
 }

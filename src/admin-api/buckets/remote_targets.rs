@@ -17,6 +17,7 @@ use types::{BucketName, DeploymentId};
 
 use crate::context::AdminContext;
 use crate::request::{invalid_argument, parse_bucket};
+use crate::response::streaming::stream_lines;
 use crate::response::{AdminResponse, empty_response, json_response, raw_json_response, to_json};
 use crate::unsupported::{self, feature_error};
 
@@ -118,7 +119,7 @@ impl ReplicationOp {
                     find(&replication, &filter.arn)?;
                 }
                 let lines = || replicator.list_backlog(bucket.clone(), filter);
-                ctx.streams.stream_lines(lines)
+                stream_lines(&ctx.connection, lines)
             }
             Kind::RecentFailures(node) => {
                 let (mut lines, reports) = (Vec::new(), replicator.cluster_reports(name).await);

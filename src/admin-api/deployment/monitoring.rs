@@ -3,12 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin_types::fault_map::FaultMap;
+use admin_types::tenants::{Activity, Scope};
 use serde::{Deserialize, Serialize};
 
 use crate::deployment::AdminFuture;
 
-/// The samples of each node, or the error that prevented collecting them, by address.
-pub type SamplesByNode = BTreeMap<String, Result<Vec<MetricsSample>, String>>;
+/// The document of each node, or the error that prevented collecting it, by address.
+pub type ByNode<T> = BTreeMap<String, Result<T, String>>;
+/// The samples of each node.
+pub type SamplesByNode = ByNode<Vec<MetricsSample>>;
 
 /// Views of the deployment that need no Raft quorum.
 pub trait Monitoring {
@@ -17,6 +20,9 @@ pub trait Monitoring {
 
     /// Collects one sample per `step_secs` from each node, starting at Unix time `since_secs`.
     fn metrics_history(&self, since_secs: u64, step_secs: u64) -> AdminFuture<SamplesByNode>;
+
+    /// Collects the busiest users or buckets of each node.
+    fn activity(&self, scope: Scope) -> AdminFuture<ByNode<Vec<Activity>>>;
 }
 
 /// Failures to simulate in addition to the actual ones.

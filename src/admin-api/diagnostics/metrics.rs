@@ -18,6 +18,7 @@ use crate::deployment::host_metrics::{HostMetrics, HostMetricsByNode, from_hundr
 use crate::deployment::{Deployment, Drive, DriveState, Node};
 use crate::kms::batch;
 use crate::request::split_names;
+use crate::response::streaming::stream_lines;
 use crate::response::{AdminResponse, format_time};
 use crate::unsupported;
 
@@ -294,7 +295,7 @@ pub(crate) fn stream(
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
     let deployment = Arc::clone(&ctx.deployment);
-    ctx.streams.stream_lines(|| {
+    stream_lines(&ctx.connection, || {
         let (sender, lines) = mpsc::channel(1);
         tokio::spawn(
             request

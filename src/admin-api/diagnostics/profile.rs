@@ -13,6 +13,7 @@ use types::parse_duration;
 use crate::archive::{Files, pack};
 use crate::context::AdminContext;
 use crate::deployment::diagnostics::ProfileRequest;
+use crate::response::streaming::stream_raw;
 use crate::response::{AdminResponse, json_response};
 
 /// The allowed profiling durations.
@@ -47,7 +48,7 @@ pub(crate) fn profile(
 ) -> Result<AdminResponse, S3Error> {
     let profiles = ctx.deployment.profile(request);
     let mut response =
-        ctx.streams.stream_raw(|| {
+        stream_raw(&ctx.connection, || {
             let (sender, archive) = mpsc::channel(1);
             tokio::spawn(async move {
                 let mut files = Files::new();

@@ -12,6 +12,7 @@ use types::parse_duration;
 use crate::context::AdminContext;
 use crate::deployment::diagnostics::{DriveTestParams, ObjectTestParams, SpeedTestRequest};
 use crate::response::AdminResponse;
+use crate::response::streaming::stream_lines;
 
 /// Allowed object and file sizes. A started transfer always completes, so its size must be bounded.
 const SIZE_RANGE: RangeInclusive<u64> = 1..=5 << 30;
@@ -81,8 +82,7 @@ pub(crate) async fn discard_body(mut body: IncomingBody) -> Result<(), S3Error> 
 
 /// Runs a speed test and streams its results.
 pub(crate) fn run(request: SpeedTestRequest, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    ctx.streams
-        .stream_lines(|| ctx.deployment.speed_test(request))
+    stream_lines(&ctx.connection, || ctx.deployment.speed_test(request))
 }
 
 #[cfg(test)]

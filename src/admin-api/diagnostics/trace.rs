@@ -10,6 +10,7 @@ use types::parse_duration;
 use crate::context::AdminContext;
 use crate::deployment::diagnostics::{StreamRequest, TraceKind};
 use crate::response::AdminResponse;
+use crate::response::streaming::stream_lines;
 use crate::unsupported;
 
 /// Number of past log lines sent if the request has no `limit`.
@@ -86,8 +87,7 @@ pub(crate) fn subscribe(
     {
         return Err(denied);
     }
-    ctx.streams
-        .stream_lines(|| ctx.deployment.subscribe(request))
+    stream_lines(&ctx.connection, || ctx.deployment.subscribe(request))
 }
 
 #[cfg(test)]

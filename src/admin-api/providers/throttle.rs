@@ -8,7 +8,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use iam::client_network;
+use admission::client_network;
 use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};

@@ -1,74 +1,57 @@
-//! Streaming responses, and the limit on their number.
+//! Streaming responses.
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use admission::{Connection, Resource};
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Response};
 use http_body::{Body, Frame};
 use http_body_util::Either;
-use s3_types::{ErrorCode, S3Error};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use s3_types::S3Error;
+use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use crate::response::AdminResponse;
 
-/// Maximum number of concurrent streaming responses per node.
-const STREAMS_MAX: usize = 32;
-
 /// How often an idle stream sends a space, so that proxies keep the connection open.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Limits concurrent streaming responses, which the request limit stops counting once they start.
-#[derive(Clone)]
-pub(crate) struct StreamLimiter(Arc<Semaphore>);
-
-impl Default for StreamLimiter {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(STREAMS_MAX)))
-    }
+/// Streams lines, with keep-alive spaces, until the channel closes or the client disconnects.
+pub(crate) fn stream_lines(
+    connection: &Connection,
+    lines: impl FnOnce() -> mpsc::Receiver<Bytes>,
+) -> Result<AdminResponse, S3Error> {
+    let mut keep_alive = interval(KEEP_ALIVE_INTERVAL);
+    // Do not catch up on ticks missed while lines were being sent.
+    keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    start_stream(connection, lines, Some(keep_alive))
 }
 
-impl StreamLimiter {
-    /// Streams lines, with keep-alive spaces, until the channel closes or the client disconnects.
-    pub(crate) fn stream_lines(
-        &self,
-        lines: impl FnOnce() -> mpsc::Receiver<Bytes>,
-    ) -> Result<AdminResponse, S3Error> {
-        let mut keep_alive = interval(KEEP_ALIVE_INTERVAL);
-        // Do not catch up on ticks missed while lines were being sent.
-        keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        self.start_stream(lines, Some(keep_alive))
-    }
+/// Streams a slowly produced body unchanged, without keep-alive spaces.
+pub(crate) fn stream_raw(
+    connection: &Connection,
+    parts: impl FnOnce() -> mpsc::Receiver<Bytes>,
+) -> Result<AdminResponse, S3Error> {
+    start_stream(connection, parts, None)
+}
 
-    /// Streams a slowly produced body unchanged, without keep-alive spaces.
-    pub(crate) fn stream_raw(
-        &self,
-        parts: impl FnOnce() -> mpsc::Receiver<Bytes>,
-    ) -> Result<AdminResponse, S3Error> {
-        self.start_stream(parts, None)
-    }
-
-    fn start_stream(
-        &self,
-        lines: impl FnOnce() -> mpsc::Receiver<Bytes>,
-        keep_alive: Option<Interval>,
-    ) -> Result<AdminResponse, S3Error> {
-        let permit = Arc::clone(&self.0).try_acquire_owned();
-        let permit = permit.map_err(|_| ErrorCode::SlowDown)?;
-        let mut response = Response::new(Either::Right(StreamingBody {
-            lines: lines(),
-            keep_alive,
-            _permit: permit,
-        }));
-        let kind = HeaderValue::from_static("application/json");
-        response.headers_mut().insert(CONTENT_TYPE, kind);
-        Ok(response)
-    }
+fn start_stream(
+    connection: &Connection,
+    lines: impl FnOnce() -> mpsc::Receiver<Bytes>,
+    keep_alive: Option<Interval>,
+) -> Result<AdminResponse, S3Error> {
+    connection.hold(connection.try_acquire(Resource::AdminStreams, 1)?);
+    let mut response = Response::new(Either::Right(StreamingBody {
+        lines: lines(),
+        keep_alive,
+    }));
+    let kind = HeaderValue::from_static("application/json");
+    response.headers_mut().insert(CONTENT_TYPE, kind);
+    Ok(response)
 }
 
 /// The body of a streaming response.
@@ -76,7 +59,6 @@ pub struct StreamingBody {
     lines: mpsc::Receiver<Bytes>,
     /// `None` if the format does not allow spaces between chunks.
     keep_alive: Option<Interval>,
-    _permit: OwnedSemaphorePermit,
 }
 
 impl Body for StreamingBody {
@@ -106,9 +88,9 @@ mod tests {
     async fn idle_stream_sends_keep_alives() {
         use http_body_util::BodyExt;
 
-        let limiter = StreamLimiter::default();
+        let connection = Connection::open(&Default::default(), [127, 0, 0, 1].into());
         let (sender, lines) = mpsc::channel(1);
-        let mut body = limiter.stream_lines(|| lines).unwrap().into_body();
+        let mut body = stream_lines(&connection, || lines).unwrap().into_body();
         let mut next = async || {
             body.frame()
                 .await
@@ -127,11 +109,12 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = { runtime }.enable_time().build().unwrap();
         let _runtime = runtime.enter();
-        let limiter = StreamLimiter::default();
-        let open = || limiter.stream_lines(|| mpsc::channel(1).1);
-        let responses: Vec<_> = (0..STREAMS_MAX).map(|_| open().unwrap()).collect();
-        assert_eq!(open().err().unwrap().code, ErrorCode::SlowDown);
-        drop(responses);
+        let connection = Connection::open(&Default::default(), [127, 0, 0, 1].into());
+        let open = || stream_lines(&connection, || mpsc::channel(1).1);
+        let error = (0..=32).find_map(|_| open().err()).unwrap();
+        assert_eq!(error.code, s3_types::ErrorCode::SlowDown);
+        connection.end_request();
+        connection.release_written();
         assert!(open().is_ok());
     }
 }

@@ -15,6 +15,7 @@ use crate::cluster::fault_map::FaultMapRequest;
 use crate::cluster::heal::HealOp;
 use crate::cluster::history::HistoryRequest;
 use crate::cluster::standby::StandbyOp;
+use crate::cluster::tenants::TenantOp;
 use crate::iam::access::AccessOp;
 use crate::iam::links::LinkOp;
 use crate::iam::sessions::RevokeRequest;
@@ -79,6 +80,7 @@ pub(crate) enum Op {
     Links(LinkOp),
     Replication(ReplicationOp),
     Standby(StandbyOp),
+    Tenants(TenantOp),
     FaultMap(FaultMapRequest),
     MetricsHistory(HistoryRequest),
     MasterKeys(KmsOp),
@@ -213,6 +215,7 @@ impl Op {
             .map(Self::Cluster)
             .or(keys)
             .or(StandbyOp::parse(method, path).map(Self::Standby))
+            .or(TenantOp::parse(method, path, query)?.map(Self::Tenants))
             .or(jobs))
     }
 
@@ -332,6 +335,7 @@ impl Op {
             Self::Links(op) => op.required_actions(),
             Self::Replication(op) => op.required_actions(),
             Self::Standby(op) => op.required_actions(),
+            Self::Tenants(op) => op.required_actions(),
             Self::FaultMap(_) => &[Action::ServerInfo],
             Self::MetricsHistory(_) => &[Action::ServerInfo, Action::Prometheus],
             Self::MasterKeys(op) => op.actions,

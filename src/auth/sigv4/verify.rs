@@ -80,6 +80,11 @@ impl VerifiedSignature {
         matches!(self.auth_type, AuthType::QueryV4(_) | AuthType::QueryV2)
     }
 
+    /// Returns whether the request is a form with a signed POST policy.
+    pub fn is_form(&self) -> bool {
+        matches!(self.auth_type, AuthType::Form(_))
+    }
+
     /// Creates the proof for a signed POST policy.
     pub(super) fn for_form(access_key: AccessKey, at: Option<Timestamp>) -> Self {
         Self {

@@ -7,31 +7,30 @@ use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
 
+use admission::{Permit, Resource};
 use futures_util::{Stream, StreamExt, stream};
 use http::StatusCode;
 use http::header::ETAG;
 use md5::{Digest, Md5};
 use s3_types::{ErrorCode, ObjectHeaders, Op, PutObject, S3Error, SnowballOptions};
 use store::{Body, ObjectMetadata};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 use types::{Etag, ObjectKey};
 
 use super::tar_entries::{TarEntry, read_entries};
-use crate::handler::{LARGE_ARCHIVE_BUDGET, S3Handler};
+use crate::handler::S3Handler;
 use crate::object;
 use crate::request::S3Request;
 use crate::request::body::RequestBody;
 use crate::response::S3Response;
 
 /// The least memory charged for an archive. It covers the decoder, and limits the number of
-/// blocking threads. An archive up to this size counts as small.
+/// blocking threads.
 const CHARGE_MIN: usize = 32 << 20;
-/// How long a request waits for memory.
-const BUDGET_TIMEOUT: Duration = Duration::from_secs(30);
+/// The maximum size of an archive, in bytes.
+const ARCHIVE_LEN_MAX: usize = 256 << 20;
 /// Number of entries that are written concurrently.
 const CONCURRENT_WRITES: usize = 16;
 /// While the node serves other requests, each write counts as this many.
@@ -42,7 +41,7 @@ struct BufferedArchive {
     bytes: Vec<u8>,
     etag: Etag,
     options: SnowballOptions,
-    _memory: OwnedSemaphorePermit,
+    _memory: Arc<Permit>,
 }
 
 pub(crate) async fn extract(
@@ -53,7 +52,7 @@ pub(crate) async fn extract(
 ) -> Result<S3Response, S3Error> {
     req.bucket(&op.bucket)?;
     let (mut req, body) = req.take_body(ObjectMetadata::default())?;
-    let archive = Arc::new(receive(handler, &req, body, options).await?);
+    let archive = Arc::new(receive(&req, body, options).await?);
     req.reauthorize(handler).await?;
     let (req, op, ignore_errors) = (&req, &op, archive.options.ignore_errors);
     // Failures of the server are never ignored: the client could not tell that objects are missing.
@@ -92,31 +91,21 @@ pub(crate) async fn extract(
 
 /// Reads and verifies the entire body.
 async fn receive(
-    handler: &S3Handler,
     req: &S3Request,
     mut body: RequestBody,
     options: SnowballOptions,
 ) -> Result<BufferedArchive, S3Error> {
     body.require_declared_size()?;
     let size = usize::try_from(body.size()).unwrap_or(usize::MAX);
-    if size > LARGE_ARCHIVE_BUDGET {
+    if size > ARCHIVE_LEN_MAX {
         let error = S3Error::from(ErrorCode::EntityTooLarge);
-        return Err(error.with_detail("MaxSizeAllowed", LARGE_ARCHIVE_BUDGET.to_string()));
+        return Err(error.with_detail("MaxSizeAllowed", ARCHIVE_LEN_MAX.to_string()));
     }
-    req.body_state.admission.reserve_memory(size)?;
-    let charge = u32::try_from(size.max(CHARGE_MIN)).unwrap_or(u32::MAX);
-    let budget = match size > CHARGE_MIN {
-        true => &handler.large_archive_budget,
-        false => &handler.small_archive_budget,
-    };
-    let memory = Arc::clone(budget).acquire_many_owned(charge);
-    let Ok(Ok(mut memory)) = timeout(BUDGET_TIMEOUT, memory).await else {
-        return Err(ErrorCode::SlowDown.into());
-    };
-    // An empty permit lets admission control disconnect a slow client once the budget is exhausted.
-    if let Some(empty) = memory.split(0) {
-        req.body_state.admission.hold(empty);
-    }
+    let admission = &req.body_state.admission;
+    let memory = admission.acquire(Resource::ArchiveMemory, size.max(CHARGE_MIN));
+    let memory = Arc::new(memory.await?);
+    // This lets admission control disconnect a slow client if others wait for the memory.
+    admission.hold(Arc::clone(&memory));
     let (mut bytes, mut md5) = (Vec::with_capacity(size), Md5::new());
     while let Some(piece) = body.next().await? {
         md5.update(&piece);

@@ -13,7 +13,6 @@ use s3_types::{
     parse_tagging,
 };
 use store::{Body, ObjectMetadata};
-use tokio::sync::SemaphorePermit;
 use types::{BucketName, Etag};
 
 use crate::handler::S3Handler;
@@ -58,10 +57,16 @@ pub(crate) async fn post(
             .await
             .inspect_err(|error| info.record_auth_failure(error, claimed_key(&form)))?;
         let lengths = form.check_policy(bucket, now)?;
-        body_state
-            .admission
-            .record_identity(&authenticated.identity);
-        if !body_state.admission.acquire_request_slot().await? {
+        let admission = &body_state.admission;
+        handler
+            .iam
+            .admit(admission, &authenticated, Some(bucket))
+            .await?;
+        handler
+            .iam
+            .end_on_revocation(admission, &authenticated, now);
+        admission.charge_user()?;
+        if !admission.acquire_request_slot().await? {
             break (authenticated, lengths, now);
         }
     };
@@ -80,7 +85,9 @@ pub(crate) async fn post(
     req.bucket(bucket)?;
     buffered.advance(form.file_offset);
     let rest_len = body.size().saturating_sub(form.file_offset as u64);
-    let _permit = buffer_if_small(handler, body_state, &mut body, &mut buffered, rest_len).await?;
+    // The start of the file has arrived before the caller was known.
+    body_state.transfer(buffered.len()).await;
+    buffer_if_small(body_state, &mut body, &mut buffered, rest_len).await?;
     let file = FormFile::new(&form, &buffered, rest_len);
     check_length(file.size(), &lengths)?;
     body.switch_to_form_file(file, buffered.freeze(), &declared);
@@ -132,30 +139,30 @@ fn to_put_request(
     Ok((put, request))
 }
 
-/// Buffers the rest of a small form. Returns the memory permit if it did.
-async fn buffer_if_small<'d>(
-    handler: &'d S3Handler,
+/// Buffers the rest of a small form.
+async fn buffer_if_small(
     body_state: &BodyState,
     body: &mut RequestBody,
     buffered: &mut BytesMut,
     rest_len: u64,
-) -> Result<Option<SemaphorePermit<'d>>, S3Error> {
+) -> Result<(), S3Error> {
     let Ok(len @ ..=BUFFERED_FORM_MAX) = u32::try_from(rest_len) else {
-        return Ok(None);
+        return Ok(());
     };
     // If the budget is exhausted, stream the form instead of waiting, so that slow clients cannot
     // block others.
-    let Ok(permit) = handler.form_buffer_budget.try_acquire_many(len) else {
-        return Ok(None);
-    };
-    if body_state.admission.reserve_memory(len as usize).is_err() {
-        return Ok(None);
+    if body_state
+        .admission
+        .try_reserve_memory(len as usize)
+        .is_err()
+    {
+        return Ok(());
     }
     buffered.reserve((len as usize).saturating_sub(buffered.len()));
     while let Some(piece) = body.next().await? {
         buffered.extend_from_slice(&piece);
     }
-    Ok(Some(permit))
+    Ok(())
 }
 
 fn check_length(size: u64, allowed: &RangeInclusive<u64>) -> Result<(), S3Error> {

@@ -4,7 +4,7 @@ use auth::Action;
 use cluster_state::Bucket;
 use http::StatusCode;
 use s3_types::{ErrorCode, EventName, ObjectTarget, S3Error};
-use store::{RetentionChange, StoredVersion};
+use store::{ObjectMetadata, RetentionChange, StoredVersion};
 use types::{ForeignOrigin, ObjectLock, Retention, Timestamp, VersionId};
 
 use crate::error::map_store_error;
@@ -31,10 +31,20 @@ pub(crate) fn check_new_lock(
     check_max_retention(bucket, lock, origin, req)
 }
 
+/// Checks an upload again at its completion, since the maximum or the default may have changed.
+pub(crate) fn check_upload_retention(
+    bucket: &Bucket,
+    upload: &ObjectMetadata,
+    req: &S3Request,
+) -> Result<(), S3Error> {
+    let origin = upload.foreign_upload.map(|(_, origin)| origin);
+    check_max_retention(bucket, upload.lock, origin, req)
+}
+
 /// Checks the retention that a new version gets against the deployment's maximum.
 ///
 /// A default retention that is too long fails the write, because the client relies on all of it.
-pub(crate) fn check_max_retention(
+fn check_max_retention(
     bucket: &Bucket,
     lock: ObjectLock,
     origin: Option<ForeignOrigin>,

@@ -405,7 +405,10 @@ pub(crate) async fn look_up(
 }
 
 /// Returns the condition values for a version ID and existing tags.
-fn version_conditions(version: Option<VersionId>, tags: &[(String, String)]) -> ConditionValues {
+pub(crate) fn version_conditions(
+    version: Option<VersionId>,
+    tags: &[(String, String)],
+) -> ConditionValues {
     let mut context = ConditionValues::default();
     if let Some(version) = version {
         context.set("s3:VersionId", version.to_string());

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use admission::Connection;
 use auth::{ChunkSigner, PayloadHash, VerifiedSignature};
 use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt;
-use iam::{Admission, IncomingBody, map_auth_error};
+use iam::{IncomingBody, map_auth_error};
 use s3_types::{
     BodyChecksum, BodyHeaders, Checksum, ChecksumAlgorithm, Checksummer, ChunkEvent,
     ChunkedDecoder, ErrorCode, FormFile, Framing, ObjectChecksum, S3Error, Trailers,
@@ -47,7 +48,7 @@ const CONTENTION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct BodyState {
     complete: Arc<AtomicBool>,
     idle_timeout: Duration,
-    pub(crate) admission: Arc<dyn Admission>,
+    pub(crate) admission: Arc<Connection>,
     pub(crate) tracker: Option<BucketRequest>,
 }
 
@@ -55,7 +56,7 @@ impl BodyState {
     pub(crate) fn new(
         incoming: &IncomingBody,
         idle_timeout: Duration,
-        admission: &Arc<dyn Admission>,
+        admission: &Arc<Connection>,
         tracker: Option<BucketRequest>,
     ) -> Self {
         Self {
@@ -64,6 +65,20 @@ impl BodyState {
             admission: Arc::clone(admission),
             tracker,
         }
+    }
+
+    /// Counts received bytes, and waits until the bandwidth limits allow them. Returns the delay.
+    pub(crate) async fn transfer(&self, bytes: usize) -> Duration {
+        let Some(traffic) = self
+            .admission
+            .traffic()
+            .filter(|it| !it.try_transfer(bytes))
+        else {
+            return Duration::ZERO;
+        };
+        let started = Instant::now();
+        Box::pin(traffic.transfer(bytes)).await;
+        started.elapsed()
     }
 
     /// Returns the flag behind [`Self::is_complete`].
@@ -309,13 +324,17 @@ impl RequestBody {
 
     /// Reads and verifies an entire XML or JSON body.
     pub(crate) async fn read_document(mut self) -> Result<Bytes, S3Error> {
+        let len_max =
+            usize::try_from(self.size).map_or(DOCUMENT_MAX, |size| size.min(DOCUMENT_MAX));
+        self.body_state
+            .admission
+            .reserve_memory(len_max * DOCUMENT_MEMORY_FACTOR)
+            .await?;
         let mut document = Vec::new();
         while let Some(piece) = self.next_document_piece().await? {
             if document.len() + piece.len() > DOCUMENT_MAX {
                 return Err(ErrorCode::EntityTooLarge.into());
             }
-            let memory = piece.len() * DOCUMENT_MEMORY_FACTOR;
-            self.body_state.admission.reserve_memory(memory)?;
             document.extend_from_slice(&piece);
         }
         if self.md5.is_some_and(|md5| store::md5_of(&document) != md5) {
@@ -329,6 +348,7 @@ impl RequestBody {
     async fn next_frame(&mut self) -> Result<Option<FrameResult>, S3Error> {
         let started = Instant::now();
         loop {
+            self.body_state.admission.check_not_revoked()?;
             let next_check = self
                 .deadline
                 .min(Instant::now() + CONTENTION_CHECK_INTERVAL);
@@ -343,6 +363,7 @@ impl RequestBody {
                 if let Some(tracker) = &self.body_state.tracker {
                     tracker.record_received(len);
                 }
+                self.deadline += self.body_state.transfer(len).await;
                 return Ok(frame);
             }
             let should_evict =

@@ -1,25 +1,57 @@
-//! Collects the fault-tolerance map and the metrics history.
+//! Collects the fault-tolerance map, the metrics history and the load of tenants.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::{AdminFuture, AssumedFailures, Monitoring, SamplesByNode};
+use admin_api::{AdminFuture, AssumedFailures, ByNode, Monitoring, SamplesByNode};
 use admin_types::fault_map::{FaultMap, MapDrive, MapNode, MapSet};
+use admin_types::tenants::{Activity, Scope};
 use drive::{Drive, Status};
 use futures_util::future::join_all;
+use proto::Method;
 use proto::admin as pb;
+use serde::de::DeserializeOwned;
 use server_drives::drive_handle::DriveHandle;
 use server_node::fault_tolerance;
-use server_node::local_node::all_drives;
+use server_node::local_node::{LocalNode, all_drives};
 
 use crate::admin_backend::ClusterAdmin;
-use crate::node_admin::from_document;
+use crate::node_admin::{activity, from_document};
 
 /// Timeout for the samples of a peer. It is short so that one hung node does not block the charts.
-const HISTORY_TIMEOUT: Duration = Duration::from_secs(3);
+const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ClusterAdmin {
+    /// Collects a document from each node: by `request` from peers, and by `local` from this one.
+    fn collect<M, T>(
+        &self,
+        request: M,
+        local: impl Fn(&LocalNode) -> T + Send + Sync + 'static,
+    ) -> AdminFuture<ByNode<T>>
+    where
+        M: Method<pb::Request, Response = pb::JsonDocument> + Copy + Send + Sync + 'static,
+        T: DeserializeOwned + Send + 'static,
+    {
+        let (node, addresses) = (Arc::clone(&self.node), self.addresses());
+        let reports = self.node_reports();
+        Box::pin(async move {
+            let results = addresses.into_iter().map(async |(target, address)| {
+                let is_alive = reports.get(&target).is_some_and(|(alive, _)| *alive);
+                let document = match &node.admin_client {
+                    _ if target == node.topology.node_id => Ok(local(&node)),
+                    Some(client) if is_alive => {
+                        let response = client.call_with_timeout(target, request, PEER_TIMEOUT);
+                        response.await.and_then(from_document)
+                    }
+                    _ => Err("node is unreachable".to_owned()),
+                };
+                (address, document)
+            });
+            join_all(results).await.into_iter().collect()
+        })
+    }
+
     fn drive_name(&self, handle: &DriveHandle) -> String {
         format!("{}{}", self.address(handle.node()), handle.path().display())
     }
@@ -91,26 +123,17 @@ impl Monitoring for ClusterAdmin {
     }
 
     fn metrics_history(&self, since_s: u64, step_s: u64) -> AdminFuture<SamplesByNode> {
-        let (node, addresses) = (Arc::clone(&self.node), self.addresses());
-        let reports = self.node_reports();
-        Box::pin(async move {
-            let results = addresses.into_iter().map(async |(target, address)| {
-                let is_alive = reports.get(&target).is_some_and(|(alive, _)| *alive);
-                let samples = match &node.admin_client {
-                    _ if target == node.topology.node_id => {
-                        Ok(node.samples.downsample(since_s, step_s))
-                    }
-                    Some(client) if is_alive => {
-                        let request = pb::MetricsHistoryRequest { since_s, step_s };
-                        let response = client.call_with_timeout(target, request, HISTORY_TIMEOUT);
-                        response.await.and_then(from_document)
-                    }
-                    _ => Err("node is unreachable".to_owned()),
-                };
-                (address, samples)
-            });
-            join_all(results).await.into_iter().collect()
+        let request = pb::MetricsHistoryRequest { since_s, step_s };
+        self.collect(request, move |node| {
+            node.samples.downsample(since_s, step_s)
         })
+    }
+
+    fn activity(&self, scope: Scope) -> AdminFuture<ByNode<Vec<Activity>>> {
+        let request = pb::ActivityRequest {
+            buckets: scope == Scope::Bucket,
+        };
+        self.collect(request, move |node| activity(node, request))
     }
 }
 

@@ -9,12 +9,11 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use iam::Admission;
+use admission::Connection;
 use s3_api::SlowClientDetector;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
-use crate::admission::Connection;
 use crate::counters::Metrics;
 
 /// The timeouts of one connection.
@@ -80,6 +79,7 @@ impl Activity {
 
     /// Records whether the response that starts now is large.
     pub(crate) fn begin_response(&self, is_large: bool) {
+        self.connection.begin_response();
         self.large_response.store(is_large, Ordering::Relaxed);
     }
 
@@ -283,6 +283,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use admission::Resource;
     use tokio::io::{AsyncReadExt, AsyncWriteExt, BufWriter, DuplexStream, duplex};
 
     const TIMEOUTS: Timeouts = Timeouts {
@@ -372,10 +373,11 @@ mod tests {
             let (mut stream, _remote, activity) = stream_pair();
             activity.begin_request();
             activity.begin_response(is_large);
-            let permits = Arc::new(tokio::sync::Semaphore::new(if contended { 1 } else { 2 }));
-            activity
-                .connection
-                .hold(permits.try_acquire_owned().unwrap());
+            let acquire = || activity.connection.try_acquire(Resource::AdminRequests, 1);
+            activity.connection.hold(acquire().unwrap());
+            if contended {
+                acquire().unwrap_err();
+            }
             let start = Instant::now();
             stream.write_all(&[0; 65]).await.unwrap_err();
             assert_eq!(start.elapsed().as_secs(), seconds, "{is_large} {contended}");
@@ -388,21 +390,21 @@ mod tests {
             let (plain, mut remote, activity) = stream_pair();
             let buffered = BufWriter::new(plain.inner);
             let mut stream = TimeoutStream::new(buffered, plain.activity, plain.metrics, TIMEOUTS);
-            let permits = Arc::new(tokio::sync::Semaphore::new(1));
+            let acquire = || activity.connection.try_acquire(Resource::AdminRequests, 1);
             activity.begin_request();
-            let permit = Arc::clone(&permits).try_acquire_owned().unwrap();
+            let permit = acquire().unwrap();
             activity.connection.hold(permit);
             stream.write_all(&[0; 100]).await.unwrap();
             activity.end_request();
             let client = async {
                 sleep(Duration::from_secs(1)).await;
-                assert_eq!(permits.available_permits(), 0);
+                acquire().unwrap_err();
                 if reads {
                     remote.read_exact(&mut [0; 100]).await.unwrap();
                 }
             };
             assert_eq!(tokio::join!(stream.flush(), client).0.is_ok(), reads);
-            assert_eq!(permits.available_permits(), usize::from(reads));
+            assert_eq!(acquire().is_ok(), reads);
         }
     }
 

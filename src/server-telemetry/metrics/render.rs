@@ -3,11 +3,12 @@
 use std::path::Path;
 use std::time::UNIX_EPOCH;
 
+use admin_types::tenants::{Activity, Scope};
+use admission::{AdmissionControl, Limit};
 use lifecycle::ActionKind;
 use prometheus::core::Collector;
 use prometheus::proto::MetricType::{self, COUNTER, GAUGE, HISTOGRAM};
 use server_delivery::OutboxStats;
-use server_http::admission::{AdmissionControl, Limit};
 use server_http::counters::Metrics;
 
 use crate::health::SetHealth;
@@ -15,6 +16,9 @@ use crate::metrics::page::{ListFormat, Page, Version, sample};
 use crate::metrics::process::ProcessStats;
 use crate::metrics::snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, Section};
 use crate::metrics::{bucket_requests, host, queue, replication, v1};
+
+/// How many users have series of their own.
+const USERS_MAX: usize = 20;
 
 /// Renders the response of a metrics endpoint.
 pub(crate) fn render(section: Section, metrics: &Metrics, snapshot: &MetricsSnapshot) -> String {
@@ -286,9 +290,31 @@ fn admission(page: &mut Page, control: &AdmissionControl) {
         .map(|it| of_limit(it.limit, it.capacity as f64));
     let help = "Request slots, bytes or connections allowed.";
     page.family("sarsen_admission_capacity", GAUGE, help, capacity);
-    let rejected = Limit::ALL.map(|limit| of_limit(limit, control.rejection_count(limit) as f64));
+    let rejected = Limit::all().map(|limit| of_limit(limit, control.rejection_count(limit) as f64));
     let help = "Requests rejected and connections closed at a limit.";
     page.family("sarsen_admission_rejected_total", COUNTER, help, rejected);
+
+    let users = admission::busiest(control.meters().activity(Scope::User), USERS_MAX);
+    let mut by_user = |name, help, value: fn(&Activity) -> f64| {
+        let samples = users.iter().map(|user| {
+            let subject = &user.subject;
+            sample(
+                &[("class", subject.class.name()), ("user", &subject.name)],
+                value(user),
+            )
+        });
+        page.family(name, GAUGE, help, samples);
+    };
+    let help = "S3 requests per second of the busiest users.";
+    by_user("sarsen_user_request_rate", help, |user| user.requests);
+    let help = "Bytes per second that the busiest users upload and download.";
+    by_user("sarsen_user_bandwidth_bytes", help, |user| user.bandwidth);
+    let help = "SlowDown responses per second to the busiest users.";
+    by_user("sarsen_user_rejection_rate", help, |user| user.rejected);
+    let help = "Running and waiting requests of the busiest users.";
+    by_user("sarsen_user_active_requests", help, |user| {
+        user.active as f64
+    });
 }
 
 fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {

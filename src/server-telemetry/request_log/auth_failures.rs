@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::StsHandler;
+use admission::Connection;
 use auth::{RequestView, SignatureClaim};
 use http::{Method, Request};
-use iam::{Admission, ExternalLogin, RequestInfo};
+use iam::{ExternalLogin, RequestInfo};
 use parking_lot::Mutex;
 use rpc::JoinError;
 use s3_types::ErrorCode;
@@ -70,7 +71,7 @@ impl AuthFailures {
         if !is_verified {
             let delay = self.throttle.delay(from);
             if !delay.is_zero() && may_have_credentials(request) {
-                let admission = request.extensions().get::<Arc<dyn Admission>>().cloned();
+                let admission = request.extensions().get::<Arc<Connection>>().cloned();
                 self.wait(delay, admission).await;
             }
         }
@@ -103,7 +104,7 @@ impl AuthFailures {
 
     /// Waits for `delay`. Ends early if the connection would be evicted, because a flood could
     /// otherwise lock out valid users at the same address.
-    async fn wait(&self, delay: Duration, admission: Option<Arc<dyn Admission>>) {
+    async fn wait(&self, delay: Duration, admission: Option<Arc<Connection>>) {
         self.counts.lock().delayed += 1;
         match admission {
             Some(admission) => drop(timeout(delay, admission.eviction_warning()).await),

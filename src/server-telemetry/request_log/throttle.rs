@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use iam::client_network;
+use admission::client_network;
 use tokio::time::Instant;
 
 /// The debt that causes no delay.

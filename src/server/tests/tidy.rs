@@ -27,7 +27,7 @@ const LAYERS: [&[&str]; 26] = [
         "rollout",
     ],
     &["auth"],
-    &["http-client"],
+    &["http-client", "admission"],
     &["s3-client", "notify-targets"],
     &["migrate"],
     &["drive", "membership", "kms", "cli"],

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use admission::Connection;
 use instant_acme::ChallengeHandle;
 use parking_lot::Mutex;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
@@ -14,7 +15,6 @@ use rustls::sign::CertifiedKey;
 use server_certs::Error;
 use tokio_rustls::server::TlsStream;
 
-use crate::admission::Connection;
 use crate::listen::{AlpnHandler, ConnectionFuture};
 
 const PROTOCOL: &[u8] = b"acme-tls/1";

@@ -1,9 +1,14 @@
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
 
+use admin_types::tenants::{RateLimit, RateLimits};
 use futures_util::FutureExt;
-use iam::Admission;
+use futures_util::future::join_all;
 use s3_types::ErrorCode;
+use tokio::time::{Instant, sleep};
 
 use super::connection::UNCHARGED_MEMORY;
 use super::table::GRACE_PERIOD;
@@ -12,7 +17,7 @@ use super::*;
 const WAIT: Duration = Duration::from_secs(10);
 
 fn control(slots: usize, connections: usize) -> Arc<AdmissionControl> {
-    let control = Arc::new(AdmissionControl::new());
+    let control = Arc::new(AdmissionControl::default());
     control.set_request_limit(slots, WAIT);
     control.set_connection_limit(connections);
     control
@@ -28,6 +33,47 @@ fn authenticated(control: &Arc<AdmissionControl>) -> Arc<Connection> {
     let connection = anonymous(control);
     connection.mark_authenticated();
     connection
+}
+
+async fn caller(
+    control: &Arc<AdmissionControl>,
+    class: CallerClass,
+    user: &str,
+    limits: &RateLimits,
+) -> Arc<Connection> {
+    let connection = anonymous(control);
+    let account = Account {
+        class,
+        user: user.into(),
+    };
+    connection.identify(account, limits).await.unwrap();
+    connection
+}
+
+/// Returns a request of the user `ann`.
+fn user(control: &Arc<AdmissionControl>) -> Arc<Connection> {
+    let connection = anonymous(control);
+    let account = Account {
+        class: CallerClass::User,
+        user: "ann".into(),
+    };
+    // The account is set before the request waits for its turn.
+    connection
+        .identify(account, &RateLimits::default())
+        .now_or_never();
+    connection
+}
+
+fn default_limits(requests: u64, bandwidth: u64) -> RateLimits {
+    let limit = RateLimit {
+        requests: NonZeroU64::new(requests),
+        bandwidth: NonZeroU64::new(bandwidth),
+    };
+    let entries = [(RateLimits::DEFAULT.to_owned(), limit)];
+    RateLimits {
+        users: entries.clone().into(),
+        buckets: entries.into(),
+    }
 }
 
 fn try_slot(connection: &Connection) -> bool {
@@ -49,13 +95,7 @@ fn is_evicted(connection: &Connection) -> bool {
 #[tokio::test(start_paused = true)]
 async fn anonymous_requests_get_half_of_the_slots() {
     let control = control(4, 100);
-    let callers = [
-        anonymous,
-        anonymous,
-        anonymous,
-        authenticated,
-        authenticated,
-    ];
+    let callers = [anonymous, anonymous, anonymous, user, user];
     let connections = callers.map(|open| open(&control));
     let admitted = connections.each_ref().map(|it| try_slot(it));
     assert_eq!(admitted, [true, true, false, true, true]);
@@ -68,10 +108,13 @@ async fn anonymous_requests_get_half_of_the_slots() {
 #[tokio::test(start_paused = true)]
 async fn authenticated_requests_overtake_anonymous_ones() {
     let control = control(1, 100);
-    let running = authenticated(&control);
+    let running = user(&control);
     assert!(try_slot(&running));
-    let (first, second) = (anonymous(&control), authenticated(&control));
-    let (mut early, mut late) = (first.acquire_request_slot(), second.acquire_request_slot());
+    let (first, second) = (anonymous(&control), user(&control));
+    let (mut early, mut late) = (
+        first.acquire_request_slot().boxed(),
+        second.acquire_request_slot().boxed(),
+    );
     assert!((&mut early).now_or_never().is_none());
     assert!(!running.is_contended(), "by an anonymous request");
     assert!((&mut late).now_or_never().is_none());
@@ -86,9 +129,9 @@ async fn authenticated_requests_overtake_anonymous_ones() {
 #[tokio::test(start_paused = true)]
 async fn a_slot_granted_to_a_cancelled_request_is_released() {
     let control = control(1, 100);
-    let [running, cancelled, next] = [(); 3].map(|()| authenticated(&control));
+    let [running, cancelled, next] = [(); 3].map(|()| user(&control));
     assert!(try_slot(&running));
-    let mut waiting = cancelled.acquire_request_slot();
+    let mut waiting = cancelled.acquire_request_slot().boxed();
     assert!((&mut waiting).now_or_never().is_none());
     finish(&running);
     drop(waiting);
@@ -98,21 +141,21 @@ async fn a_slot_granted_to_a_cancelled_request_is_released() {
 #[tokio::test(start_paused = true)]
 async fn a_lower_limit_applies_once_enough_requests_have_ended() {
     let control = control(3, 100);
-    let running = [(); 3].map(|()| authenticated(&control));
+    let running = [(); 3].map(|()| user(&control));
     assert!(running.iter().all(|it| try_slot(it)));
     control.set_request_limit(1, WAIT);
-    let next = authenticated(&control);
+    let next = user(&control);
     for connection in &running {
         assert!(!try_slot(&next));
         finish(connection);
     }
-    assert!(try_slot(&next) && !try_slot(&authenticated(&control)));
+    assert!(try_slot(&next) && !try_slot(&user(&control)));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_slot_is_held_until_the_response_is_written() {
     let control = control(1, 100);
-    let (first, second) = (authenticated(&control), authenticated(&control));
+    let (first, second) = (user(&control), user(&control));
     assert!(try_slot(&first));
     first.release_written();
     first.end_request();
@@ -122,17 +165,146 @@ async fn a_slot_is_held_until_the_response_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_unauthenticated_requests_are_charged_for_memory() {
+async fn guests_cannot_use_the_memory_of_users() {
     let control = control(4, 100);
     let (large, small) = (anonymous(&control), anonymous(&control));
-    large.reserve_memory(SHARED_MEMORY / 2).unwrap();
-    large.reserve_memory(SHARED_MEMORY).unwrap();
+    large.reserve_memory(1 << 30).await.unwrap();
+    small.try_reserve_memory(UNCHARGED_MEMORY).unwrap();
+    small.try_reserve_memory(1).unwrap_err();
     assert!(large.is_contended());
-    small.reserve_memory(UNCHARGED_MEMORY).unwrap();
-    small.reserve_memory(1).unwrap_err();
-    authenticated(&control).reserve_memory(1 << 30).unwrap();
+    user(&control).reserve_memory(64 << 20).await.unwrap();
     finish(&large);
-    small.reserve_memory(SHARED_MEMORY).unwrap();
+    small.try_reserve_memory(64 << 20).unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_response_is_charged_until_its_last_piece_is_dropped() {
+    let connection = user(&control(4, 100));
+    let charge = || connection.charge_response(vec![0; 100 << 20].into());
+    let piece = charge().unwrap().slice(..1);
+    assert!(charge().is_err());
+    drop(piece);
+    assert!(charge().is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn detached_work_keeps_its_slot_after_a_disconnect() {
+    let control = control(1, 100);
+    let [first, second] = [(); 2].map(|()| user(&control));
+    assert!(try_slot(&first));
+    let work = first.keep_charged(async {});
+    first.close();
+    assert!(!try_slot(&second));
+    work.await;
+    assert!(try_slot(&second));
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_requests_leave_the_window_of_their_account() {
+    let (control, limits) = (control(512, 1000), RateLimits::default());
+    let started = Instant::now();
+    let upload = async |name| {
+        let connection = caller(&control, CallerClass::User, name, &limits).await;
+        let work = async {
+            connection.acquire_request_slot().await.unwrap();
+            let waited = started.elapsed();
+            sleep(WAIT).await;
+            waited
+        };
+        connection.run(pin!(work)).await.unwrap()
+    };
+    let waits = join_all(["eve"; 100].into_iter().chain(["ann"]).map(upload)).await;
+    assert_eq!(waits.iter().filter(|wait| wait.is_zero()).count(), 16 + 1);
+    assert!(waits.iter().all(|wait| *wait < WAIT / 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn disconnecting_does_not_evade_the_limit_on_proposals() {
+    let connection = user(&control(4, 100));
+    let started = Instant::now();
+    for _ in 0..5 {
+        connection.begin_proposal().await.unwrap().finish();
+    }
+    assert_eq!(started.elapsed().as_secs(), 0);
+    for _ in 0..5 {
+        drop(connection.begin_proposal().await.unwrap());
+    }
+    assert_eq!(started.elapsed().as_secs(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn links_do_not_use_up_the_rate_of_their_owner_or_bucket() {
+    let (control, limits) = (control(4, 100), default_limits(3, 0));
+    for class in [CallerClass::Link, CallerClass::User] {
+        for number in 0..5 {
+            let request = caller(&control, class, "ann", &limits).await;
+            assert_eq!(request.charge_user().is_ok(), number < 3);
+            assert_eq!(request.charge_bucket("b", &limits).is_ok(), number < 3);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_transfers_share_the_bandwidth() {
+    let (control, limits) = (control(4, 100), default_limits(0, 1 << 20));
+    let started = Instant::now();
+    let transfer = async |_| {
+        let request = caller(&control, CallerClass::User, "ann", &limits).await;
+        request.charge_bucket("b", &limits).unwrap();
+        for _ in 0..32 {
+            request.traffic().unwrap().transfer(32 << 10).await;
+        }
+    };
+    join_all((0..10).map(transfer)).await;
+    assert_eq!(
+        started.elapsed().as_secs_f64().round(),
+        9.0,
+        "the first second is a burst"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_revoked_request_ends_even_if_its_client_is_idle() {
+    for (has_response, expected_secs) in [(true, 60), (false, 63)] {
+        let connection = user(&control(4, 100));
+        let started = Instant::now();
+        connection.watch_credential(move || {
+            let is_valid = started.elapsed().as_secs() < 60;
+            is_valid
+                .then_some(())
+                .ok_or(ErrorCode::InvalidAccessKeyId.into())
+        });
+        if has_response {
+            connection.begin_response();
+        }
+        assert_eq!(connection.run(pin!(sleep(WAIT * 10))).await, None);
+        assert_eq!(started.elapsed().as_secs(), expected_secs);
+        connection.check_not_revoked().unwrap_err();
+        // A proxy reuses its connection for other callers.
+        finish(&connection);
+        assert_eq!(connection.run(pin!(sleep(WAIT))).await, Some(()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_connections_do_not_get_an_account_more_cpu_time() {
+    let control = control(4, 1000);
+    let steps = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let mut tasks = Vec::new();
+    for name in ["eve"; 100].into_iter().chain(["ann"; 2]) {
+        let connection = caller(&control, CallerClass::User, name, &RateLimits::default()).await;
+        let steps = Arc::clone(&steps);
+        let work = async move {
+            while steps.lock().len() < 1000 {
+                steps.lock().push(name);
+                tokio::task::yield_now().await;
+            }
+        };
+        tasks.push(async move { connection.run(pin!(work)).await });
+    }
+    join_all(tasks.into_iter().map(tokio::spawn)).await;
+    let share = steps.lock().iter().filter(|name| **name == "ann").count();
+    assert!(share > 400, "{share} of 1,000 steps");
 }
 
 #[tokio::test(start_paused = true)]

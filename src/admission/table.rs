@@ -6,17 +6,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use iam::client_network;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::{Limit, Occupancy};
+use crate::{Limit, Occupancy, client_network};
 
 /// How long a new connection is safe from eviction, so that it can authenticate.
 ///
 /// During a flood, the node accepts one full table of unauthenticated connections per period.
 /// A longer period would therefore delay probes in the listen backlog.
-pub(super) const GRACE_PERIOD: Duration = Duration::from_millis(200);
+pub(crate) const GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// How many of the oldest unauthenticated connections are compared by address.
 const EVICTION_SAMPLE: usize = 32;
 /// Evictions that may await their connection's task. Keeps the listener from outrunning the tasks.
@@ -24,7 +23,7 @@ const PENDING_EVICTIONS_MAX: usize = 128;
 
 /// What a connection is doing, which decides when it may be evicted. Later ones rank higher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Class {
+pub(crate) enum Class {
     /// Its current or last request has neither a verified credential nor a request slot.
     Unauthenticated,
     /// Its last request was authenticated, and is complete.
@@ -37,14 +36,14 @@ pub(super) enum Class {
 
 /// The position of a connection in the table.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Position {
+pub(crate) struct Position {
     class: Class,
     sequence: u64,
 }
 
 /// The result of [`Table::evict_if_full`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Eviction {
+pub(crate) enum Eviction {
     NotNeeded,
     Started,
     /// The next connection to evict is within its grace period, or too many evictions are pending.
@@ -68,9 +67,9 @@ struct PendingEviction {
 
 /// All client connections.
 #[derive(Debug)]
-pub(super) struct Table {
-    pub(super) total_max: usize,
-    pub(super) unauthenticated_max: usize,
+pub(crate) struct Table {
+    pub(crate) total_max: usize,
+    pub(crate) unauthenticated_max: usize,
     next_sequence: u64,
     /// One queue per [`Class`], oldest first.
     queues: [BTreeMap<u64, Entry>; 4],
@@ -78,7 +77,7 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(unauthenticated_max: usize) -> Self {
+    pub(crate) fn new(unauthenticated_max: usize) -> Self {
         Self {
             total_max: usize::MAX,
             unauthenticated_max,
@@ -89,7 +88,7 @@ impl Table {
     }
 
     /// Adds a new connection. When `evicted` is notified, it must call `confirm_eviction`.
-    pub(super) fn insert(&mut self, address: IpAddr, evicted: Arc<Notify>) -> Position {
+    pub(crate) fn insert(&mut self, address: IpAddr, evicted: Arc<Notify>) -> Position {
         let entry = Entry {
             address: client_network(address),
             opened: Instant::now(),
@@ -107,7 +106,7 @@ impl Table {
     ///
     /// Only an authenticated request makes it newer. Otherwise a flood of requests on existing
     /// connections would push new connections to the front of the queue.
-    pub(super) fn reclassify(&mut self, position: &mut Position, class: Class) {
+    pub(crate) fn reclassify(&mut self, position: &mut Position, class: Class) {
         let entry = self.take(*position);
         let is_renewed = [position.class, class]
             .iter()
@@ -121,7 +120,7 @@ impl Table {
         }
     }
 
-    pub(super) fn remove(&mut self, position: Position) {
+    pub(crate) fn remove(&mut self, position: Position) {
         self.take(position);
         self.pending.remove(&position.sequence);
     }
@@ -130,7 +129,7 @@ impl Table {
     ///
     /// It stays if it has risen to a higher class since it was selected. On a busy node, a valid
     /// request may have been waiting unread in its socket.
-    pub(super) fn confirm_eviction(&mut self, position: Position) -> Option<Limit> {
+    pub(crate) fn confirm_eviction(&mut self, position: Position) -> Option<Limit> {
         let eviction = self.pending.remove(&position.sequence)?;
         if position.class <= eviction.class {
             return Some(eviction.limit);
@@ -140,7 +139,7 @@ impl Table {
     }
 
     /// Evicts one connection if another would exceed a limit.
-    pub(super) fn evict_if_full(&mut self) -> Eviction {
+    pub(crate) fn evict_if_full(&mut self) -> Eviction {
         let unauthenticated = self.queue(Class::Unauthenticated).len();
         let share = self.unauthenticated_capacity();
         let (victim, limit) = if unauthenticated >= share {
@@ -166,12 +165,12 @@ impl Table {
     }
 
     /// Evicts an unauthenticated or idle connection, and returns whether there was one.
-    pub(super) fn evict_unused(&mut self) -> bool {
+    pub(crate) fn evict_unused(&mut self) -> bool {
         let victim = self.unauthenticated_victim();
         self.evict(victim.or(self.oldest(Class::Idle)), Limit::FileDescriptors)
     }
 
-    pub(super) fn occupancy(&self) -> [Occupancy; 2] {
+    pub(crate) fn occupancy(&self) -> [Occupancy; 2] {
         [
             Occupancy {
                 limit: Limit::Connections,

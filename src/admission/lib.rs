@@ -1,0 +1,33 @@
+//! Admission control: divides the resources of a node among its clients (decisions 0041 and 0078).
+//!
+//! Every request is charged to an [`Account`]. Handlers acquire a [`Permit`] for each
+//! [`Resource`] through the request's [`Connection`], which also applies the rate limits, shares
+//! the CPU, and ends the request if its credential is revoked.
+//!
+//! # Invariants
+//!
+//! - Only administrators can use the reserve of a resource.
+//! - Guests, who have a link or no credential, together use at most half of a resource.
+//! - Waiting requests are served in the order of how little their accounts hold.
+
+mod connection;
+mod control;
+mod ledger;
+mod limit;
+mod meter;
+mod network;
+mod pool;
+mod table;
+mod turns;
+
+pub use admin_types::tenants::CallerClass;
+pub use connection::{Connection, Proposal};
+pub use control::{AdmissionControl, Occupancy};
+pub use ledger::Account;
+pub use limit::{Limit, Resource};
+pub use meter::{Meters, Traffic, busiest};
+pub use network::client_network;
+pub use pool::Permit;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+//! Connects authentication to admission control (decision 0078).
+
+use std::sync::Arc;
+
+use admin_types::links::LINK_ACCOUNT_NAME;
+use admission::{Account, CallerClass, Connection};
+use auth::ConditionValues;
+use cluster_state::{Principal, ROOT_PRINCIPAL};
+use s3_types::S3Error;
+use types::{BucketName, Timestamp};
+
+use crate::authenticator::{AuthenticatedRequest, Iam};
+
+impl Iam {
+    /// Charges the rest of a request to its caller's account. An anonymous caller is a guest of the
+    /// user who has configured `bucket`.
+    ///
+    /// # Errors
+    ///
+    /// `SlowDown` if the account has too many requests in progress.
+    pub async fn admit(
+        &self,
+        connection: &Connection,
+        request: &AuthenticatedRequest,
+        bucket: Option<&BucketName>,
+    ) -> Result<(), S3Error> {
+        connection
+            .identify(self.account(request, bucket), &request.state.rate_limits)
+            .await
+    }
+
+    /// Ends a request if its credential is disabled, removed, revoked or changed.
+    ///
+    /// `started` is when it was authenticated. As in S3, a download may outlast its session.
+    pub fn end_on_revocation(
+        self: &Arc<Self>,
+        connection: &Connection,
+        request: &AuthenticatedRequest,
+        started: Timestamp,
+    ) {
+        let key = request.identity.access_key().cloned();
+        if let Some((key, owner)) = key.zip(request.key_owner.clone()) {
+            let iam = Arc::clone(self);
+            connection.watch_credential(move || {
+                let state = iam.cluster_state.view();
+                iam.revalidate(&key, &owner, &state, started).map(drop)
+            });
+        }
+    }
+
+    fn account(&self, request: &AuthenticatedRequest, bucket: Option<&BucketName>) -> Account {
+        let (Some(owner), Some(signature)) = (&request.key_owner, &request.verified) else {
+            let bucket = bucket.and_then(|name| request.state.buckets.get(name.as_str()));
+            let host = bucket
+                .filter(|bucket| bucket.policy.is_some())
+                .and_then(|bucket| bucket.charged_to.as_deref());
+            return Account {
+                class: CallerClass::Anonymous,
+                user: host.unwrap_or_default().into(),
+            };
+        };
+        let account = owner.account.get_or_init(|| {
+            let keys = &request.state.identities.service_accounts;
+            let key = keys.get(signature.access_key().as_str());
+            // The result is cached, so it cannot depend on the condition values of a request.
+            let ctx = self.request_context(request, ConditionValues::default);
+            let class = if key.is_some_and(|key| key.name == LINK_ACCOUNT_NAME) {
+                CallerClass::Link
+            } else if ctx.principal(&request.state) == Principal::Administrator {
+                CallerClass::Administrator
+            } else {
+                CallerClass::User
+            };
+            let user = owner.owner.user().unwrap_or(ROOT_PRINCIPAL).into();
+            Account { class, user }
+        });
+        let mut account = account.clone();
+        if signature.is_presigned() || signature.is_form() {
+            account.class = CallerClass::Link;
+        }
+        account
+    }
+}

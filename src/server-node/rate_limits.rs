@@ -1,0 +1,47 @@
+//! Samples the load of users and buckets, and divides their rate limits among the nodes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_types::tenants::Activity;
+use futures_util::future::join_all;
+use proto::admin::RateClaimsRequest;
+use tokio::time::{Instant, sleep};
+
+use crate::local_node::LocalNode;
+use crate::node_admin_client::NodeAdminClient;
+
+/// The pause between samples, and the timeout for the claims of a peer.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Starts the task. It contacts the peers only while this node serves a limited user or bucket.
+pub fn spawn(node: &Arc<LocalNode>) {
+    let admission = Arc::clone(&node.sources.admission);
+    let cluster_state = Arc::clone(&node.cluster_state);
+    let client = node.admin_client.clone();
+    tokio::spawn(async move {
+        let meters = admission.meters();
+        let mut sampled = Instant::now();
+        loop {
+            sleep(SAMPLE_INTERVAL).await;
+            meters.sample(sampled.elapsed(), &cluster_state.view().rate_limits);
+            sampled = Instant::now();
+            let claims = match &client {
+                Some(client) if !meters.claims().is_empty() => fetch_claims(client).await,
+                _ => Vec::new(),
+            };
+            meters.set_peer_claims(&claims);
+        }
+    });
+}
+
+/// Returns the claims of the peers that respond. The part of any other peer is given away.
+async fn fetch_claims(client: &NodeAdminClient) -> Vec<Activity> {
+    let calls = client
+        .live_peers()
+        .map(|peer| client.call_with_timeout(peer.node, RateClaimsRequest {}, SAMPLE_INTERVAL));
+    let documents = join_all(calls).await.into_iter().flatten();
+    documents
+        .flat_map(|document| serde_json::from_slice::<Vec<_>>(&document.json).unwrap_or_default())
+        .collect()
+}
