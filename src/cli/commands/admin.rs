@@ -18,6 +18,7 @@ pub(crate) mod policies;
 mod pools;
 mod prometheus;
 mod root;
+mod tenants;
 mod trace;
 mod update;
 mod users;
@@ -53,6 +54,11 @@ pub(crate) enum AdminCommand {
     FaultTolerance(fault_map::FaultMapArgs),
     /// Show request, traffic and resource metrics of up to the last 24 hours.
     MetricsHistory(history::HistoryArgs),
+    /// Limit the request rate and bandwidth of users and buckets.
+    #[command(subcommand)]
+    Limit(tenants::LimitCommand),
+    /// Show the busiest users or buckets.
+    Top(tenants::TopArgs),
     /// Manage the root credential.
     #[command(subcommand)]
     Root(root::RootCommand),
@@ -122,6 +128,8 @@ impl AdminCommand {
             Self::Access(command) => command.run(session).await,
             Self::FaultTolerance(command) => command.run(session).await,
             Self::MetricsHistory(command) => command.run(session).await,
+            Self::Limit(command) => command.run(session).await,
+            Self::Top(command) => command.run(session).await,
             Self::Root(subcommand) => subcommand.run(session).await,
             Self::NodeCa(command) => command.run(session).await,
             Self::Kms(subcommand) => subcommand.run(session).await,
