@@ -63,6 +63,8 @@ const DESTINATIONS: Destination[] = [
     icon: Activity,
     views: {
       "activity/metrics": "Metrics",
+      "activity/busiest": "Busiest users and buckets",
+      "activity/limits": "Rate limits",
       "activity/trace": "Trace",
       "activity/logs": "Logs",
       "activity/jobs": "Jobs",

@@ -3,11 +3,14 @@ import { Diagnostics } from "./diagnostics";
 import { Jobs } from "./jobs";
 import { Logs } from "./logs";
 import { Metrics } from "./metrics";
+import { Busiest, RateLimits } from "./tenants";
 import { Trace } from "./trace";
 import "./activity.css";
 
 const TABS: Tab[] = [
   { id: "metrics", label: "Metrics", view: Metrics },
+  { id: "busiest", label: "Busiest", view: Busiest, action: "admin:ServerInfo" },
+  { id: "limits", label: "Rate limits", view: RateLimits, action: "admin:ServerInfo" },
   { id: "trace", label: "Trace", view: Trace, action: "admin:ServerTrace" },
   { id: "logs", label: "Logs", view: Logs, action: "admin:ConsoleLog" },
   { id: "jobs", label: "Jobs", view: Jobs, action: "admin:ListBatchJobs" },
