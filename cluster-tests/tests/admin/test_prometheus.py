@@ -14,7 +14,7 @@ from harness.cli import ALIAS, client
 from harness.cluster.lab import Lab
 from harness.gateway import Gateway, with_console
 from harness.metrics import MetricsPage, run_prometheus
-from harness.replication import add_rule
+from harness.replication import Sites, add_rule
 from harness.s3 import versioned_bucket
 
 RULES = ROOT / "packaging/monitoring/sarsen-rules.yml"
@@ -84,13 +84,14 @@ def test_shard_transfers_count_as_traffic_between_nodes():
 @pytest.mark.slow
 def test_every_query_has_data_and_a_stopped_node_raises_alerts(tmp_path):
     target = {"SARSEN_NOTIFY_WEBHOOK_ENDPOINT": "http://127.0.0.1:1"}
-    with Lab(nodes=4, drives=1) as lab, Server(1) as site:
+    with Lab(nodes=4, drives=1) as lab, Server(1) as site, Server(1) as standby:
         for node in lab.nodes:
             with_console(node).variables = {"SARSEN_AUDIT_FILE": str(node.home / "audit.log"), **target}
         node, *_, stopped = lab.start().nodes
         mc, bucket, console = client(node), node.bucket(), Gateway(node).sign_in()
         mc("quota", "set", f"{ALIAS}/{bucket}", "--size", "100GiB", "--objects", "1000000")
         add_rule(node, versioned_bucket(node, node.s3), site, versioned_bucket(site, site.client()))
+        Sites(a=node, b=standby).add_standby("a", "b")
         (tmp_path / "token").write_text(mc.records("admin", "prometheus", "generate", ALIAS)[0]["bearerToken"])
         node.s3.put_object(Bucket=bucket, Key="k", Body=bytes(MIB))
 
