@@ -8,6 +8,7 @@ import pytest
 from playwright.sync_api import expect
 
 from harness import USER, wait_until
+from harness.tenants import Tenant
 
 
 def test_requests_appear_in_the_trace_and_the_charts(server, console):
@@ -61,3 +62,23 @@ def test_speed_tests_and_reports(server, console):
     with console.page.expect_download() as profile:
         console.click("Record profile")
     assert zipfile.ZipFile(profile.value.path()).namelist()
+
+
+def test_a_busy_user_is_limited_from_the_ranking(server, console):
+    tenant = Tenant(server)
+    console.goto("/activity/busiest")
+    assert tenant.status() == 200
+    expect(console.row(tenant.name)).to_contain_text("Unlimited")
+    console.audit("busiest")
+    console.click(f"Limit {tenant.name}")
+    console.page.get_by_label("Requests per second").fill("1")
+    console.page.get_by_label("Bandwidth in MiB per second").fill("1.5")
+    console.click("Save limit")
+    wait_until("the user is limited", lambda: tenant.status() == 503)
+
+    console.click("Rate limits", "link")
+    expect(console.row(tenant.name)).to_contain_text("1 requests/s, 1.5 MiB/s")
+    console.audit("rate-limits")
+    console.click(f"Remove the limit of {tenant.name}")
+    console.click("Remove limit")
+    console.expect_text("No rate limits")

@@ -12,6 +12,7 @@ from botocore.exceptions import ClientError
 from harness import PASSWORD, SECRET, Server, assert_equal, assert_error, wait_until
 from harness.cluster.lab import Lab
 from harness.encryption import connect, new_tls_server, sse_c_params
+from harness.floods import admission
 from harness.metrics import MetricsPage
 from harness.migration import Migration, assert_same, inventory, populate
 from harness.proxy import FaultyProxy
@@ -91,6 +92,16 @@ def test_bucket_that_only_the_standby_has_is_reported_until_it_is_discarded(pair
     sites("standby", "discard", "--force", "a", "stale")
     sites.wait_complete("b")
     assert_equal(bucket_names(standby), {"shared"})
+
+
+def test_buckets_share_their_connections_to_the_standby(pair):
+    primary, standby, sites = pair
+    sites.add_standby("a", "b")
+    s3 = primary.client()
+    for _ in range(40):
+        s3.put_object(Bucket=primary.bucket(s3), Key="k")
+    sites.wait_complete("b")
+    assert admission(standby, "used", "connections") < 60
 
 
 def complete_ms(sites):
