@@ -279,7 +279,8 @@ mod tests {
         let text = "keyrotate: {apiVersion: v1, bucket: b, encryption: {type: sse-s3}, \
                     flags: {notify: {token: secret}, retry: {a: 1, a: 2}}}";
         assert!(!redact(text).contains("secret"));
-        let with_query = "keyrotate: {flags: {notify: {endpoint: 'http://h/?key=secret'}}}";
+        let with_query = "keyrotate: {apiVersion: v1, bucket: b, encryption: {type: sse-s3}, \
+                          flags: {notify: {endpoint: 'http://h/?key=secret'}}}";
         assert!(!redact(with_query).contains("secret"));
     }
 
