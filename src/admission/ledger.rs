@@ -220,7 +220,13 @@ impl<W> Ledger<W> {
                 || self.held_by_user(account, CallerClass::User) == 0;
         }
         let is_within_share = match account.class {
-            CallerClass::Administrator => return !has_starved_waiter,
+            CallerClass::Administrator => {
+                // An administrator may take everything, but must leave room once a tenant waits.
+                let last_class = self.queues.last_key_value().map(|(waiter, _)| waiter.class);
+                let has_waiting_tenant = last_class > Some(CallerClass::Administrator);
+                return !has_starved_waiter
+                    && (!has_waiting_tenant || held + amount <= share_for(left));
+            }
             CallerClass::User => held + amount <= share_for(left),
             CallerClass::Link | CallerClass::Anonymous => [CallerClass::User, CallerClass::Link]
                 .into_iter()

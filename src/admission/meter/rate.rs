@@ -32,7 +32,11 @@ impl Rate {
     pub(super) fn share(&self) -> Option<f64> {
         let limit = self.limit?.get() as f64;
         let unused = limit - self.peers.iter().sum::<f64>();
-        Some(unused.max(limit / (self.peers.len() + 1) as f64))
+        Some(unused.max(self.equal_share()?))
+    }
+
+    fn equal_share(&self) -> Option<f64> {
+        Some(self.limit?.get() as f64 / (self.peers.len() + 1) as f64)
     }
 
     pub(super) fn refill(&mut self, elapsed: Duration) {
@@ -66,7 +70,9 @@ impl Rate {
 
     /// Returns the rate that other nodes should assume. It rises at once, and falls slowly.
     pub(super) fn recent(&self) -> f64 {
-        self.latest.max(self.average)
+        // With a low limit, a saturated node admits nothing in most seconds.
+        let needed = self.equal_share().filter(|_| !self.delay(1.0).is_zero());
+        self.latest.max(self.average).max(needed.unwrap_or(0.0))
     }
 }
 
