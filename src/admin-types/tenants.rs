@@ -25,7 +25,7 @@ impl CallerClass {
     pub const ALL: [Self; 4] = [Self::Administrator, Self::User, Self::Link, Self::Anonymous];
 
     /// Returns whether the caller has no credential of their own.
-    pub fn is_guest(self) -> bool {
+    pub fn is_public(self) -> bool {
         matches!(self, Self::Link | Self::Anonymous)
     }
 
@@ -55,7 +55,7 @@ pub enum Scope {
 pub struct Subject {
     /// Whether `name` is a user or a bucket.
     pub scope: Scope,
-    /// The name. It is empty for root, and for anonymous callers who are guests of no user.
+    /// The name. It is empty for root, and for anonymous callers who are charged to no user.
     pub name: String,
     /// For a bucket, `User` includes administrators, and `Link` includes anonymous callers.
     pub class: CallerClass,

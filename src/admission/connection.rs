@@ -275,11 +275,11 @@ impl Connection {
         else {
             return Ok(());
         };
-        let is_guest = self.state.lock().request.account.class.is_guest();
+        let is_public = self.state.lock().request.account.class.is_public();
         let subject = Subject {
             scope: Scope::Bucket,
             name: name.to_owned(),
-            class: if is_guest {
+            class: if is_public {
                 CallerClass::Link
             } else {
                 CallerClass::User
@@ -411,8 +411,8 @@ impl Connection {
     }
 
     fn reject_for(&self, resource: Resource) -> S3Error {
-        let of_guests = Limit::of_guests(resource).filter(|_| self.account().class.is_guest());
-        self.reject(of_guests.unwrap_or(Limit::Share(resource)))
+        let public_part = Limit::public_part(resource).filter(|_| self.account().class.is_public());
+        self.reject(public_part.unwrap_or(Limit::Share(resource)))
             .with_header(CONNECTION, "close")
     }
 

@@ -8,7 +8,7 @@ use admin_types::tenants::CallerClass;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use crate::ledger::{Account, Budget};
+use crate::allocator::{Account, Budget};
 use crate::limit::{Limit, Resource};
 use crate::meter::Meters;
 use crate::pool::{Permit, Pool};
@@ -140,8 +140,8 @@ impl AdmissionControl {
         let mut all = Vec::from(self.table.lock().occupancy());
         for resource in Resource::ALL {
             let whole = (Limit::Share(resource), CallerClass::Administrator);
-            let guests = Limit::of_guests(resource).map(|limit| (limit, CallerClass::Link));
-            for (limit, class) in [whole].into_iter().chain(guests) {
+            let public = Limit::public_part(resource).map(|limit| (limit, CallerClass::Link));
+            for (limit, class) in [whole].into_iter().chain(public) {
                 let (used, capacity) = self.pool(resource).occupancy(class);
                 all.push(Occupancy {
                     limit,

@@ -7,12 +7,12 @@
 //! # Invariants
 //!
 //! - Only administrators can use the reserve of a resource.
-//! - Guests, who have a link or no credential, together use at most half of a resource.
+//! - Public callers, who have a link or no credential, together use at most half of a resource.
 //! - Waiting requests are served in the order of how little their accounts hold.
 
+mod allocator;
 mod connection;
 mod control;
-mod ledger;
 mod limit;
 mod meter;
 mod network;
@@ -21,9 +21,9 @@ mod table;
 mod turns;
 
 pub use admin_types::tenants::CallerClass;
+pub use allocator::Account;
 pub use connection::{Connection, Proposal};
 pub use control::{AdmissionControl, Occupancy};
-pub use ledger::Account;
 pub use limit::{Limit, Resource};
 pub use meter::{Meters, Traffic, busiest};
 pub use network::client_network;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::ledger::Budget;
+use crate::allocator::Budget;
 
 /// A resource that accounts share. Amounts are bytes for memory, and otherwise counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -75,9 +75,9 @@ impl Resource {
 pub enum Limit {
     /// An account's share of a resource.
     Share(Resource),
-    /// The request slots of guests.
+    /// The request slots of public callers.
     UnauthenticatedRequests,
-    /// The memory of guests.
+    /// The memory of public callers.
     UnauthenticatedMemory,
     /// Open connections.
     Connections,
@@ -105,8 +105,8 @@ impl Limit {
         ])
     }
 
-    /// Returns the limit under which the guests' half of a resource is reported, if there is one.
-    pub(crate) fn of_guests(resource: Resource) -> Option<Self> {
+    /// Returns the limit under which the public half of a resource is reported, if there is one.
+    pub(crate) fn public_part(resource: Resource) -> Option<Self> {
         match resource {
             Resource::Requests => Some(Self::UnauthenticatedRequests),
             Resource::Memory => Some(Self::UnauthenticatedMemory),

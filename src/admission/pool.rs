@@ -10,7 +10,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::ledger::{Account, Budget, Ledger};
+use crate::allocator::{Account, Allocator, Budget};
 
 /// How long a rejected request counts as waiting, so that its retry can find room.
 const REJECTION_TTL: Duration = Duration::from_secs(10);
@@ -21,14 +21,14 @@ pub(crate) struct Pool(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
-    ledger: Ledger<oneshot::Sender<()>>,
+    allocator: Allocator<oneshot::Sender<()>>,
     wait_max: Duration,
     last_rejected: Option<(Account, Instant)>,
 }
 
 impl State {
     fn wake_waiters(&mut self) {
-        while let Some(waiter) = self.ledger.grant_next() {
+        while let Some(waiter) = self.allocator.grant_next() {
             // If the waiter has just been cancelled, its permit releases what it was granted.
             let _ = waiter.send(());
         }
@@ -37,7 +37,7 @@ impl State {
     /// Caps an amount, so that an oversized request succeeds when it is the only one.
     fn cap(&self, account: &Account, amount: usize) -> usize {
         amount
-            .min(self.ledger.budget.capacity_from(account.class))
+            .min(self.allocator.budget.capacity_from(account.class))
             .max(1)
     }
 }
@@ -45,7 +45,7 @@ impl State {
 impl Pool {
     pub(crate) fn new(budget: Budget, wait_max: Duration) -> Arc<Self> {
         Arc::new(Self(Mutex::new(State {
-            ledger: Ledger::new(budget),
+            allocator: Allocator::new(budget),
             wait_max,
             last_rejected: None,
         })))
@@ -54,7 +54,7 @@ impl Pool {
     /// Changes the size and the deadline. Existing permits stay valid.
     pub(crate) fn configure(&self, budget: Budget, wait_max: Duration) {
         let mut state = self.0.lock();
-        state.ledger.budget = budget;
+        state.allocator.budget = budget;
         state.wait_max = wait_max;
         state.wake_waiters();
     }
@@ -66,7 +66,7 @@ impl Pool {
     ) -> Option<Permit> {
         let mut state = self.0.lock();
         let amount = state.cap(account, amount);
-        if state.ledger.try_take(account, amount) {
+        if state.allocator.try_take(account, amount) {
             return Some(self.permit(account, amount, None));
         }
         state.last_rejected = Some((account.clone(), Instant::now()));
@@ -82,11 +82,11 @@ impl Pool {
         let (permit, granted, wait_max) = {
             let mut state = self.0.lock();
             let amount = state.cap(account, amount);
-            if state.ledger.try_take(account, amount) {
+            if state.allocator.try_take(account, amount) {
                 return Some(self.permit(account, amount, None));
             }
             let (grant, granted) = oneshot::channel();
-            let ticket = state.ledger.enqueue(account, amount, grant);
+            let ticket = state.allocator.enqueue(account, amount, grant);
             (
                 self.permit(account, amount, Some(ticket)),
                 granted,
@@ -98,13 +98,16 @@ impl Pool {
     }
 
     pub(crate) fn waiting(&self) -> usize {
-        self.0.lock().ledger.waiting()
+        self.0.lock().allocator.waiting()
     }
 
     /// Returns the use and the capacity of this class and all later ones.
     pub(crate) fn occupancy(&self, class: CallerClass) -> (usize, usize) {
-        let ledger = &self.0.lock().ledger;
-        (ledger.used_from(class), ledger.budget.capacity_from(class))
+        let allocator = &self.0.lock().allocator;
+        (
+            allocator.used_from(class),
+            allocator.budget.capacity_from(class),
+        )
     }
 
     fn permit(self: &Arc<Self>, account: &Account, amount: usize, ticket: Option<u64>) -> Permit {
@@ -169,10 +172,10 @@ impl Permit {
         let rejected = state.last_rejected.as_ref();
         let rejected = rejected.filter(|(_, at)| at.elapsed() < REJECTION_TTL);
         let mut waiters = state
-            .ledger
+            .allocator
             .waiting_accounts()
             .chain(rejected.map(|(account, _)| account));
-        waiters.any(|waiter| state.ledger.may_displace(waiter, &self.account))
+        waiters.any(|waiter| state.allocator.may_displace(waiter, &self.account))
     }
 }
 
@@ -191,9 +194,9 @@ impl Drop for Permit {
         let mut state = self.pool.0.lock();
         let waiter = self
             .ticket
-            .and_then(|ticket| state.ledger.dequeue(&self.account, ticket));
+            .and_then(|ticket| state.allocator.dequeue(&self.account, ticket));
         if waiter.is_none() {
-            state.ledger.release(&self.account, self.amount);
+            state.allocator.release(&self.account, self.amount);
         }
         state.wake_waiters();
     }

@@ -165,7 +165,7 @@ async fn a_slot_is_held_until_the_response_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn guests_cannot_use_the_memory_of_users() {
+async fn public_callers_cannot_use_the_memory_of_users() {
     let control = control(4, 100);
     let (large, small) = (anonymous(&control), anonymous(&control));
     large.reserve_memory(1 << 30).await.unwrap();

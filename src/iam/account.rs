@@ -12,7 +12,7 @@ use types::{BucketName, Timestamp};
 use crate::authenticator::{AuthenticatedRequest, Iam};
 
 impl Iam {
-    /// Charges the rest of a request to its caller's account. An anonymous caller is a guest of the
+    /// Charges the rest of a request to its caller's account. An anonymous caller is charged to the
     /// user who has configured `bucket`.
     ///
     /// # Errors

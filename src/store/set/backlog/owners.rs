@@ -38,12 +38,12 @@ impl OwnerUsage {
 
 /// Counts the pending entries and dead letters of a target by owner.
 #[derive(Default)]
-pub(crate) struct OwnerLedger {
+pub(crate) struct OwnerCounts {
     by_owner: BTreeMap<u64, OwnerUsage>,
     total: u64,
 }
 
-impl OwnerLedger {
+impl OwnerCounts {
     pub(super) fn add(&mut self, id: &QueueEntryId) {
         *self.by_owner.entry(id.owner()).or_default().counter_for(id) += 1;
         self.total += 1;
@@ -148,36 +148,36 @@ mod tests {
     use super::*;
 
     /// Adds entries until the owner has no room, and returns their number.
-    fn fill(ledger: &mut OwnerLedger, owner: u64, limit: u64) -> u64 {
+    fn fill(counts: &mut OwnerCounts, owner: u64, limit: u64) -> u64 {
         let id = QueueEntryId {
             kind: QueueEntryKind::Owned { owner, nonce: 0 },
             ..QueueEntryId::first_of_key(Slot::new(0), 0)
         };
-        while ledger.has_room(owner, limit, false) {
-            ledger.add(&id);
+        while counts.has_room(owner, limit, false) {
+            counts.add(&id);
         }
-        ledger.usage_of(owner).pending
+        counts.usage_of(owner).pending
     }
 
     #[test]
     fn owner_far_beyond_its_limit_takes_no_room_from_others() {
-        let mut ledger = OwnerLedger::default();
-        fill(&mut ledger, 1, 5000);
+        let mut counts = OwnerCounts::default();
+        fill(&mut counts, 1, 5000);
         assert_eq!(
-            [2, 3, 4].map(|owner| fill(&mut ledger, owner, 100)),
+            [2, 3, 4].map(|owner| fill(&mut counts, owner, 100)),
             [100; 3]
         );
     }
 
     #[test]
     fn total_is_bounded_for_any_number_of_owners() {
-        let mut ledger = OwnerLedger::default();
+        let mut counts = OwnerCounts::default();
         let added: Vec<_> = (0..1000)
-            .map(|owner| fill(&mut ledger, owner, 100))
+            .map(|owner| fill(&mut counts, owner, 100))
             .collect();
         assert_eq!(added[..6], [100, 100, 100, 100, 10, 10]);
-        assert_eq!(ledger.total, 600);
-        assert!(ledger.has_room(999, 100, true));
+        assert_eq!(counts.total, 600);
+        assert!(counts.has_room(999, 100, true));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use types::{Slot, Timestamp};
 
 use crate::protocol::queue::{DeliveryLimits, QueueConsumer, TargetStats};
-use crate::set::backlog::owners::{OwnerLedger, RoundRobin};
+use crate::set::backlog::owners::{OwnerCounts, RoundRobin};
 
 /// The total size of the bodies that stay in memory. Others are read from a drive for delivery.
 const CACHED_BYTES_MAX: usize = 16 << 20;
@@ -88,7 +88,7 @@ pub(crate) struct TargetBacklog {
     /// The number of entries by the second in which they were queued.
     by_second: BTreeMap<u64, u64>,
     dead_letters: BTreeSet<QueueEntryId>,
-    pub(crate) owners: OwnerLedger,
+    pub(crate) owners: OwnerCounts,
     cached_bytes: usize,
     /// The keys that are in `ready`, in `delayed` or in flight.
     scheduled: BTreeSet<KeyId>,

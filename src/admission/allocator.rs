@@ -66,7 +66,7 @@ impl Budget {
 
 /// What each account holds of one resource, and the waiters `W` in its queue.
 #[derive(Debug)]
-pub(crate) struct Ledger<W> {
+pub(crate) struct Allocator<W> {
     pub(crate) budget: Budget,
     used_by_class: [usize; CallerClass::ALL.len()],
     /// No value is zero.
@@ -76,7 +76,7 @@ pub(crate) struct Ledger<W> {
     last_ticket: u64,
 }
 
-impl<W> Ledger<W> {
+impl<W> Allocator<W> {
     pub(crate) fn new(budget: Budget) -> Self {
         Self {
             budget,
@@ -152,7 +152,7 @@ impl<W> Ledger<W> {
 
     /// Returns whether a slow client of `holder` should be disconnected for a request of `waiter`.
     pub(crate) fn may_displace(&self, waiter: &Account, holder: &Account) -> bool {
-        let is_outranked = waiter.class.is_guest() && !holder.class.is_guest();
+        let is_outranked = waiter.class.is_public() && !holder.class.is_public();
         let has_maximum = self.held(waiter) >= self.budget.account_max;
         waiter == holder
             || (!is_outranked && !has_maximum && self.claimed(waiter) < self.held(holder))
@@ -176,10 +176,10 @@ impl<W> Ledger<W> {
         CallerClass::ALL[first as usize..].iter().map(held).sum()
     }
 
-    /// Returns what counts against an account's share. A user can act as their own guest, so their
-    /// use counts against their guests. The reverse would let a link lock out its owner.
+    /// Returns what counts against an account's share. A user can act as a public caller, so their
+    /// use counts against those accounts. The reverse would let a link lock out its owner.
     fn claimed(&self, account: &Account) -> usize {
-        if account.class.is_guest() {
+        if account.class.is_public() {
             self.held_by_user(account, CallerClass::User)
         } else {
             self.held(account)
@@ -210,7 +210,7 @@ impl<W> Ledger<W> {
         let held = self.held(account);
         if held == 0 {
             // A first request may exceed the share, but only once for each user.
-            let leaves_room = if account.class.is_guest() {
+            let leaves_room = if account.class.is_public() {
                 amount <= left
             } else {
                 amount <= share_for(left)
@@ -263,29 +263,29 @@ mod tests {
         }
     }
 
-    fn take_all<W>(ledger: &mut Ledger<W>, account: &Account) -> usize {
-        (0..).take_while(|_| ledger.try_take(account, 1)).count()
+    fn take_all<W>(allocator: &mut Allocator<W>, account: &Account) -> usize {
+        (0..).take_while(|_| allocator.try_take(account, 1)).count()
     }
 
     #[test]
     fn each_user_leaves_room_for_the_next_and_for_administrators() {
-        let mut ledger = Ledger::<()>::new(Budget::new(512));
-        let taken =
-            ["a", "b", "c", "d", "e", "f"].map(|user| take_all(&mut ledger, &account(User, user)));
+        let mut allocator = Allocator::<()>::new(Budget::new(512));
+        let taken = ["a", "b", "c", "d", "e", "f"]
+            .map(|user| take_all(&mut allocator, &account(User, user)));
         assert_eq!(taken, [360, 90, 23, 6, 1, 0]);
-        assert_eq!(take_all(&mut ledger, &account(Administrator, "")), 32);
+        assert_eq!(take_all(&mut allocator, &account(Administrator, "")), 32);
     }
 
     #[test]
-    fn links_leave_room_for_other_guests_and_half_for_users() {
-        let mut ledger = Ledger::<()>::new(Budget::new(512));
+    fn links_leave_room_for_other_public_callers_and_half_for_users() {
+        let mut allocator = Allocator::<()>::new(Budget::new(512));
         let callers = [(Link, "a"), (Anonymous, ""), (Link, "b"), (User, "a")];
-        let taken = callers.map(|(class, user)| take_all(&mut ledger, &account(class, user)));
+        let taken = callers.map(|(class, user)| take_all(&mut allocator, &account(class, user)));
         assert_eq!(taken, [180, 45, 12, 183]);
     }
 
     #[test]
-    fn a_user_and_their_guests_together_leave_room_for_another_user() {
+    fn a_user_and_their_public_callers_together_leave_room_for_another_user() {
         for (capacity, free_min) in [(16, 1), (512, 30)] {
             for order in [
                 [User, Link, Anonymous],
@@ -293,15 +293,15 @@ mod tests {
                 [Anonymous, Link, User],
             ] {
                 for largest in [1, capacity / 8] {
-                    let mut ledger = Ledger::<()>::new(Budget::new(capacity));
+                    let mut allocator = Allocator::<()>::new(Budget::new(capacity));
                     for eve in order.map(|class| account(class, "eve")) {
                         for amount in (1..=largest).rev() {
-                            while ledger.try_take(&eve, amount) {}
+                            while allocator.try_take(&eve, amount) {}
                         }
                     }
                     assert!(
-                        ledger.try_take(&account(User, "ann"), free_min),
-                        "{ledger:?}"
+                        allocator.try_take(&account(User, "ann"), free_min),
+                        "{allocator:?}"
                     );
                 }
             }
@@ -311,49 +311,49 @@ mod tests {
     #[test]
     fn backlogged_accounts_converge_to_equal_shares() {
         for class in [User, Administrator] {
-            let mut ledger = Ledger::new(Budget::new(64));
+            let mut allocator = Allocator::new(Budget::new(64));
             let accounts = [account(class, "early"), account(User, "late")];
             for account in &accounts {
-                take_all(&mut ledger, account);
+                take_all(&mut allocator, account);
                 for _ in 0..100 {
-                    ledger.enqueue(account, 1, ());
+                    allocator.enqueue(account, 1, ());
                 }
             }
             for _ in 0..64 {
-                ledger.release(&accounts[0], 1);
-                while ledger.grant_next().is_some() {}
+                allocator.release(&accounts[0], 1);
+                while allocator.grant_next().is_some() {}
             }
             assert!(
-                ledger.held(&accounts[1]) >= 25,
+                allocator.held(&accounts[1]) >= 25,
                 "{class:?}: {:?}",
-                ledger.held
+                allocator.held
             );
         }
     }
 
     #[test]
     fn small_requests_do_not_starve_a_large_one() {
-        let mut ledger = Ledger::new(Budget::new(12));
+        let mut allocator = Allocator::new(Budget::new(12));
         let [small, large] = ["small", "large"].map(|user| account(User, user));
-        assert_eq!(take_all(&mut ledger, &small), 9);
-        ledger.enqueue(&large, 8, ());
+        assert_eq!(take_all(&mut allocator, &small), 9);
+        allocator.enqueue(&large, 8, ());
         for _ in 0..5 {
-            assert_eq!(ledger.grant_next(), None);
-            ledger.release(&small, 1);
-            assert!(!ledger.try_take(&small, 1));
+            assert_eq!(allocator.grant_next(), None);
+            allocator.release(&small, 1);
+            assert!(!allocator.try_take(&small, 1));
         }
-        assert_eq!(ledger.grant_next(), Some(()));
+        assert_eq!(allocator.grant_next(), Some(()));
     }
 
     #[test]
     fn a_flood_displaces_only_its_own_slow_clients() {
-        let mut ledger = Ledger::<()>::new(Budget::new(16));
+        let mut allocator = Allocator::<()>::new(Budget::new(16));
         let [eve, ann] = ["eve", "ann"].map(|user| account(User, user));
-        assert!(ledger.try_take(&ann, 2));
-        take_all(&mut ledger, &eve);
-        assert!(ledger.may_displace(&eve, &eve) && ledger.may_displace(&ann, &eve));
-        assert!(!ledger.may_displace(&eve, &ann));
-        assert!(!ledger.may_displace(&account(Link, "eve"), &ann));
+        assert!(allocator.try_take(&ann, 2));
+        take_all(&mut allocator, &eve);
+        assert!(allocator.may_displace(&eve, &eve) && allocator.may_displace(&ann, &eve));
+        assert!(!allocator.may_displace(&eve, &ann));
+        assert!(!allocator.may_displace(&account(Link, "eve"), &ann));
     }
 
     proptest! {
@@ -362,25 +362,25 @@ mod tests {
             requests in prop::collection::vec((0..4_usize, "[ab]", 1..8_usize), 0..60),
             order: prop::sample::Index,
         ) {
-            let mut ledger = Ledger::new(Budget::new(32));
+            let mut allocator = Allocator::new(Budget::new(32));
             let mut granted = Vec::new();
             for (class, user, amount) in requests {
                 let account = account(CallerClass::ALL[class], &user);
-                if ledger.try_take(&account, amount) {
+                if allocator.try_take(&account, amount) {
                     granted.push((account, amount));
                 } else {
-                    ledger.enqueue(&account, amount, (account.clone(), amount));
+                    allocator.enqueue(&account, amount, (account.clone(), amount));
                 }
             }
             while !granted.is_empty() {
                 for (class, capacity) in [(Administrator, 32), (User, 30), (Link, 15)] {
-                    prop_assert!(ledger.used_from(class) <= capacity);
+                    prop_assert!(allocator.used_from(class) <= capacity);
                 }
                 let (account, amount) = granted.remove(order.index(granted.len()));
-                ledger.release(&account, amount);
-                granted.extend(std::iter::from_fn(|| ledger.grant_next()));
+                allocator.release(&account, amount);
+                granted.extend(std::iter::from_fn(|| allocator.grant_next()));
             }
-            prop_assert!(ledger.queues.is_empty() && ledger.held.is_empty());
+            prop_assert!(allocator.queues.is_empty() && allocator.held.is_empty());
         }
     }
 }
