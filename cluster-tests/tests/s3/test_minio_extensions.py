@@ -6,9 +6,7 @@ import contextlib
 import gzip
 import http.client
 import io
-import json
 import random
-import socket
 import tarfile
 import zipfile
 
@@ -18,8 +16,11 @@ from minio.commonconfig import SnowballObject
 
 from harness import MIB, PASSWORD, SECRET, USER, Server, assert_error
 from harness.cli import client_and_bucket
-from harness.iam import new_policy, new_user, policy, statement
+from harness.floods import open_connections
+from harness.iam import new_policy, new_user, statement
+from harness.raw_http import request_head
 from harness.s3 import list_keys, put, set_versioning, versioned_bucket
+from harness.tenants import Tenant
 
 FORCE = {"x-minio-force-delete": "true"}
 EXTRACT = {"x-minio-extract": "true"}
@@ -247,16 +248,17 @@ def test_snowball_applies_options_and_entry_metadata(server):
 
 @pytest.mark.slow
 def test_stalled_snowball_upload_does_not_block_a_small_archive(server):
-    bucket = server.bucket()
-    public = statement("Allow", ["s3:PutObject"], f"{bucket}/*", Principal="*")
-    server.client().put_bucket_policy(Bucket=bucket, Policy=json.dumps(policy(public)))
-    headers = {"host": server.address, "content-length": 256 * MIB, "expect": "100-continue", **SNOWBALL}
-    lines = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
-    with socket.create_connection(("127.0.0.1", server.port), timeout=30) as stalled:
-        stalled.sendall(f"PUT /{bucket}/t HTTP/1.1\r\n{lines}\r\n".encode())
+    def large_head(tenant):
+        head = request_head(server, "PUT", f"/{tenant.bucket}/t", SNOWBALL, **tenant.credentials)
+        return head + f"Content-Length: {256 * MIB}\r\nExpect: 100-continue\r\n\r\n".encode()
+
+    attacker, other = Tenant(server), Tenant(server)
+    with open_connections(server, [large_head(attacker)]) as (stalled,):
         # The server asks for the body once it has reserved the memory.
         assert stalled.recv(100).startswith(b"HTTP/1.1 100")
-        assert server.signed_request("PUT", f"/{bucket}/t", build_tar([("a", b"x")]), SNOWBALL)[0] == 200
+        assert other.status("PUT", "t", build_tar([("a", b"x")]), headers=SNOWBALL) == 200
+        with open_connections(server, [large_head(other)]) as (large,):
+            assert large.recv(100).startswith(b"HTTP/1.1 100")
         assert b"RequestTimeout" in stalled.makefile("rb").read()
 
 
