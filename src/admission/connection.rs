@@ -64,9 +64,8 @@ struct Request {
     window: Option<(OwnedSemaphorePermit, Instant)>,
     /// The error of the credential check, and when it first failed.
     revoked: Option<(S3Error, Instant)>,
-    /// The bytes that the request buffers, and how many of them are charged.
+    /// The bytes that the request buffers.
     memory: usize,
-    charged_memory: usize,
     eviction_warning: Option<oneshot::Sender<()>>,
 }
 
@@ -356,18 +355,18 @@ impl Connection {
 
     /// Holds additional memory. It does not wait, because growing requests could deadlock.
     pub fn try_reserve_memory(&self, bytes: usize) -> Result<(), S3Error> {
-        let missing = {
-            let request = &self.state.lock().request;
-            (request.memory + bytes).saturating_sub(request.charged_memory + UNCHARGED_MEMORY)
-        };
         // Rounding keeps many small additions from growing the list of permits.
-        let charge = missing.next_multiple_of(UNCHARGED_MEMORY);
+        let charge_for = |memory: usize| {
+            memory
+                .saturating_sub(UNCHARGED_MEMORY)
+                .next_multiple_of(UNCHARGED_MEMORY)
+        };
+        let memory = self.state.lock().request.memory;
+        let charge = charge_for(memory + bytes) - charge_for(memory);
         if charge > 0 {
             self.hold(self.try_acquire(Resource::Memory, charge)?);
         }
-        let request = &mut self.state.lock().request;
-        request.memory += bytes;
-        request.charged_memory += charge;
+        self.state.lock().request.memory += bytes;
         Ok(())
     }
 

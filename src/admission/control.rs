@@ -98,7 +98,7 @@ impl AdmissionControl {
             .configure(active, Duration::ZERO);
     }
 
-    /// Sets the number of request slots, and how long a request may wait for one or for memory.
+    /// Sets the number of request slots, and the timeout for acquiring a slot or memory.
     ///
     /// Running requests keep their slots if the number shrinks.
     pub fn set_request_limit(&self, slots: usize, wait: Duration) {

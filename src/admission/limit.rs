@@ -105,7 +105,7 @@ impl Limit {
         ])
     }
 
-    /// Returns the limit under which the public half of a resource is reported, if there is one.
+    /// Returns the separate limit, if any, that metrics report for links and anonymous callers.
     pub(crate) fn public_part(resource: Resource) -> Option<Self> {
         match resource {
             Resource::Requests => Some(Self::UnauthenticatedRequests),

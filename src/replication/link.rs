@@ -66,7 +66,7 @@ impl Link {
         Some((bucket, bucket.replication.as_ref()?.target(self.target)?))
     }
 
-    /// Waits until the bucket's owner may send to the standby, for which any new bucket gets a link.
+    /// Acquires a standby transfer slot for the bucket's owner. Other targets need none.
     pub(crate) async fn admit_transfer(&self) -> Option<Permit> {
         if !self.is_standby {
             return None;

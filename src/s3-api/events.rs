@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::{Action, ConditionValues, Resource};
+use auth::{Action, Resource};
 use bytes::Bytes;
 use futures_util::future::ready;
 use futures_util::stream::{self, StreamExt};
@@ -149,7 +149,7 @@ impl EventStream {
         allowed.concat().into()
     }
 
-    /// Returns `None` if the caller is denied listening to, listing or reading an event's object.
+    /// Checks an event against the caller's policies. Returns `None` if the stream must omit it.
     async fn check_event(&self, line: &[u8]) -> Option<()> {
         let S3Request { ctx, state, .. } = &self.req;
         let (bucket, object) = subject_of_line(line)?;
@@ -200,9 +200,9 @@ fn check_listing_not_denied(
     prefix: &str,
 ) -> Result<(), S3Error> {
     let resource = Resource::Bucket(bucket.clone());
-    let policies = req.ctx.policy_set(&req.state, &resource)?;
-    let mut keys = ConditionValues::default();
-    keys.set("s3:prefix", prefix);
-    req.ctx
-        .check_not_denied_by(&policies, Action::ListBucket, &resource, &keys)
+    req.ctx.with_key("s3:prefix", prefix).check_not_denied(
+        &req.state,
+        Action::ListBucket,
+        &resource,
+    )
 }

@@ -192,10 +192,10 @@ impl S3Handler {
             Op::CreateBucket(op) => bucket::create(self, op, req).await,
             Op::HeadBucket(op) => bucket::head(self, &op, &req),
             Op::DeleteBucket(op) => {
-                let (handler, connection) =
-                    (Arc::clone(self), Arc::clone(&req.body_state.admission));
-                let work = async move { bucket::delete(&handler, &op, &req).await };
-                run_to_completion(connection.keep_charged(work)).await
+                self.run_detached(req, |handler, req| async move {
+                    bucket::delete(&handler, &op, &req).await
+                })
+                .await
             }
             Op::GetBucketLocation(op) => bucket::get_location(self, &op, &req),
             Op::GetBucketVersioning(op) => bucket::get_versioning(&op, &req),
@@ -289,10 +289,10 @@ impl S3Handler {
                 with_keep_alive(async move { copy::part(&handler, &op, &req).await }).await
             }
             Op::AbortMultipartUpload(op) => {
-                let (handler, connection) =
-                    (Arc::clone(self), Arc::clone(&req.body_state.admission));
-                let work = async move { multipart::abort(&handler, &op, &req).await };
-                run_to_completion(connection.keep_charged(work)).await
+                self.run_detached(req, |handler, req| async move {
+                    multipart::abort(&handler, &op, &req).await
+                })
+                .await
             }
             Op::NotImplemented(op) => Err(S3Error::not_implemented(op.name)),
         }
@@ -307,10 +307,10 @@ impl S3Handler {
         match (extension, op) {
             (Extension::ForceDelete, Op::DeleteBucket(op)) => {
                 force_delete::empty_bucket(self, &op.bucket, &mut req).await?;
-                let (handler, connection) =
-                    (Arc::clone(self), Arc::clone(&req.body_state.admission));
-                let work = async move { bucket::delete(&handler, &op, &req).await };
-                run_to_completion(connection.keep_charged(work)).await
+                self.run_detached(req, |handler, req| async move {
+                    bucket::delete(&handler, &op, &req).await
+                })
+                .await
             }
             (Extension::ForceDelete, Op::DeleteObject(op)) => {
                 force_delete::delete_tree(self, &op, &mut req).await
@@ -330,6 +330,19 @@ impl S3Handler {
             // The parser produces no other pair.
             _ => Err(ErrorCode::InternalError.into()),
         }
+    }
+
+    /// Runs an operation that must finish even if the client disconnects. It keeps its request slot.
+    async fn run_detached<F>(
+        self: &Arc<Self>,
+        req: S3Request,
+        work: impl FnOnce(Arc<Self>, S3Request) -> F,
+    ) -> Result<S3Response, S3Error>
+    where
+        F: Future<Output = Result<S3Response, S3Error>> + Send + 'static,
+    {
+        let connection = Arc::clone(&req.body_state.admission);
+        run_to_completion(connection.keep_charged(work(Arc::clone(self), req))).await
     }
 
     /// Renders an error.
