@@ -166,6 +166,8 @@ def test_request_limit_covers_a_users_access_keys(node):
     assert_limited(lambda: node.signed_request("HEAD", f"/{tenant.bucket}", user=key, secret=secret)[0], 2)
     assert_error("SlowDown", lambda: [tenant.s3.list_objects_v2(Bucket=tenant.bucket) for _ in range(20)])
     assert {node.signed_request("HEAD", f"/{tenant.bucket}")[0] for _ in range(10)} == {200}
+    # Until its first sample, a user ranks behind those of earlier tests.
+    wait_until("the user is ranked", lambda: tenant.name in mc("admin", "top", "users", ALIAS).split())
     for command in (["limit", "ls"], ["top", "users"]):
         rows = mc("admin", *command, ALIAS).splitlines()
         assert any(tenant.name in row.split() and "2 requests/s" in row for row in rows), rows
