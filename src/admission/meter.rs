@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use admin_types::tenants::{Activity, RateLimit, RateLimits, Scope, Subject};
+use admin_types::tenants::{Activity, CallerClass, RateLimit, RateLimits, Scope, Subject};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use self::rate::Rate;
-use crate::turns::TurnQueue;
+use crate::turns::{TurnQueue, WINDOW_PER_TURN};
 
 /// A limited transfer reserves this many seconds of bandwidth at a time.
 const QUANTUM_SECS: f64 = 0.02;
@@ -22,6 +22,8 @@ const BACKLOG_MAX: Duration = Duration::from_secs(2);
 const IDLE_METER_TTL: Duration = Duration::from_secs(30);
 /// How long a node claims a part of a limit after the subject's last request.
 const CLAIM_TTL: Duration = Duration::from_secs(3);
+/// From this many requests per second, a user of another node competes for the drives.
+const COMPETING_RATE_MIN: f64 = 1.0;
 /// For ranking, this many bytes count as much as one request.
 const BYTES_PER_REQUEST: f64 = 65_536.0;
 
@@ -158,12 +160,20 @@ fn active_requests(meter: &Arc<Meter>) -> usize {
 
 /// The meters of the users and buckets that this node has served recently.
 #[derive(Debug, Default)]
-pub struct Meters(Mutex<BTreeMap<Subject, Arc<Meter>>>);
+pub struct Meters {
+    by_subject: Mutex<BTreeMap<Subject, Arc<Meter>>>,
+    has_remote_contention: AtomicBool,
+}
 
 impl Meters {
     pub(crate) fn get(&self, subject: Subject, limits: &RateLimits) -> Arc<Meter> {
         let limit = limits.effective(&subject);
-        let meter = Arc::clone(self.0.lock().entry(subject).or_insert_with(Meter::new));
+        let meter = Arc::clone(
+            self.by_subject
+                .lock()
+                .entry(subject)
+                .or_insert_with(Meter::new),
+        );
         meter.state.lock().set_limit(limit);
         meter
     }
@@ -171,7 +181,7 @@ impl Meters {
     /// Updates the rates, applies `limits` to running transfers, and removes idle meters. Call it
     /// about once a second, with the time since the last call.
     pub fn sample(&self, elapsed: Duration, limits: &RateLimits) {
-        self.0.lock().retain(|subject, meter| {
+        self.by_subject.lock().retain(|subject, meter| {
             let state = &mut *meter.state.lock();
             state.set_limit(limits.effective(subject));
             for rate in [
@@ -206,7 +216,7 @@ impl Meters {
             requests.push(claim.requests.max(0.0));
             bandwidth.push(claim.bandwidth.max(0.0));
         }
-        for (subject, meter) in self.0.lock().iter() {
+        for (subject, meter) in self.by_subject.lock().iter() {
             let (requests, bandwidth) = by_subject.remove(subject).unwrap_or_default();
             let mut state = meter.state.lock();
             state.requests.peers = requests;
@@ -214,12 +224,41 @@ impl Meters {
         }
     }
 
+    /// Returns the users with more active requests than their window holds.
+    pub fn heavy_users(&self) -> Vec<Subject> {
+        let meters = self.by_subject.lock();
+        let heavy = meters.iter().filter(|(subject, meter)| {
+            subject.scope == Scope::User
+                && active_requests(meter) > meter.turns.capacity * WINDOW_PER_TURN
+        });
+        heavy.map(|(subject, _)| subject.clone()).collect()
+    }
+
+    /// Applies the windows while a heavy user of this node competes with a user of another node.
+    pub fn set_peer_activity(&self, activity: &[Activity]) {
+        let heavy = self.heavy_users();
+        let competes = |other: &Activity| {
+            // A trickle of denied anonymous requests must not restrict a user.
+            let may_be_denied = other.subject.class == CallerClass::Anonymous
+                && other.bandwidth < BYTES_PER_REQUEST;
+            other.requests + other.bandwidth / BYTES_PER_REQUEST >= COMPETING_RATE_MIN
+                && !may_be_denied
+                && heavy.iter().any(|user| *user != other.subject)
+        };
+        self.has_remote_contention
+            .store(activity.iter().any(competes), Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_remote_contention(&self) -> bool {
+        self.has_remote_contention.load(Ordering::Relaxed)
+    }
+
     fn report(
         &self,
         is_selected: impl Fn(&Subject, &State) -> bool,
         value: fn(&Rate) -> f64,
     ) -> Vec<Activity> {
-        let meters = self.0.lock();
+        let meters = self.by_subject.lock();
         let selected = meters.iter().filter_map(|(subject, meter)| {
             let state = meter.state.lock();
             is_selected(subject, &state).then(|| Activity {

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_types::tenants::{RateLimit, RateLimits};
+use admin_types::tenants::{RateLimit, RateLimits, Scope};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use s3_types::ErrorCode;
@@ -216,6 +216,32 @@ async fn slow_requests_leave_the_window_of_their_account() {
     let waits = join_all(["eve"; 100].into_iter().chain(["ann"]).map(upload)).await;
     assert_eq!(waits.iter().filter(|wait| wait.is_zero()).count(), 16 + 1);
     assert!(waits.iter().all(|wait| *wait < WAIT / 2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn window_applies_while_another_user_is_active_on_a_peer() {
+    for (remote_user, expected) in [("ann", 100), ("bob", 16)] {
+        let [local, peer] = [(); 2].map(|()| control(512, 1000));
+        let limits = RateLimits::default();
+        for _ in 0..20 {
+            caller(&peer, CallerClass::User, remote_user, &limits)
+                .await
+                .charge_user()
+                .unwrap();
+        }
+        peer.meters().sample(Duration::from_secs(1), &limits);
+        let flood = [(); 100].map(|()| user(&local));
+        sleep(WAIT).await;
+        local
+            .meters()
+            .set_peer_activity(&peer.meters().activity(Scope::User));
+        assert_eq!(
+            flood.iter().filter(|request| try_slot(request)).count(),
+            expected
+        );
+        local.meters().set_peer_activity(&[]);
+        assert!(flood.iter().all(|request| try_slot(request)));
+    }
 }
 
 #[tokio::test(start_paused = true)]

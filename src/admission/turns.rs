@@ -25,7 +25,7 @@ const UNSCHEDULED_REQUESTS_MAX: usize = 64;
 /// An account that is alone has this many times as many turns, which keeps all workers busy.
 const UNCONTENDED_FACTOR: u32 = 8;
 /// The size of the window for each turn. It is large enough for group commit.
-const WINDOW_PER_TURN: usize = 16;
+pub(crate) const WINDOW_PER_TURN: usize = 16;
 
 /// The turns of one account.
 #[derive(Debug)]

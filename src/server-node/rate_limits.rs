@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use admin_types::tenants::Activity;
 use futures_util::future::join_all;
-use proto::admin::RateClaimsRequest;
+use proto::Method;
+use proto::admin::{ActivityRequest, JsonDocument, RateClaimsRequest, Request};
 use tokio::time::{Instant, sleep};
 
 use crate::local_node::LocalNode;
@@ -14,7 +15,7 @@ use crate::node_admin_client::NodeAdminClient;
 /// The pause between samples, and the timeout for the claims of a peer.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the task. It contacts the peers only while this node serves a limited user or bucket.
+/// Starts the task. It contacts the peers only while a rate limit is in use, or a user is very busy.
 pub fn spawn(node: &Arc<LocalNode>) {
     let admission = Arc::clone(&node.sources.admission);
     let cluster_state = Arc::clone(&node.cluster_state);
@@ -27,19 +28,31 @@ pub fn spawn(node: &Arc<LocalNode>) {
             meters.sample(sampled.elapsed(), &cluster_state.view().rate_limits);
             sampled = Instant::now();
             let claims = match &client {
-                Some(client) if !meters.claims().is_empty() => fetch_claims(client).await,
+                Some(client) if !meters.claims().is_empty() => {
+                    fetch(client, RateClaimsRequest {}).await
+                }
                 _ => Vec::new(),
             };
             meters.set_peer_claims(&claims);
+            let activity = match &client {
+                Some(client) if !meters.heavy_users().is_empty() => {
+                    fetch(client, ActivityRequest { buckets: false }).await
+                }
+                _ => Vec::new(),
+            };
+            meters.set_peer_activity(&activity);
         }
     });
 }
 
-/// Returns the claims of the peers that respond. The part of any other peer is given away.
-async fn fetch_claims(client: &NodeAdminClient) -> Vec<Activity> {
+/// Returns the entries of the peers that respond. Any other peer counts as idle.
+async fn fetch(
+    client: &NodeAdminClient,
+    request: impl Method<Request, Response = JsonDocument> + Copy,
+) -> Vec<Activity> {
     let calls = client
         .live_peers()
-        .map(|peer| client.call_with_timeout(peer.node, RateClaimsRequest {}, SAMPLE_INTERVAL));
+        .map(|peer| client.call_with_timeout(peer.node, request, SAMPLE_INTERVAL));
     let documents = join_all(calls).await.into_iter().flatten();
     documents
         .flat_map(|document| serde_json::from_slice::<Vec<_>>(&document.json).unwrap_or_default())

@@ -83,7 +83,9 @@ impl Connection {
     /// Takes a place in the account's window if other accounts are active. Returns whether it
     /// had to wait.
     pub(super) async fn enter_window(&self) -> bool {
-        let is_contended = || self.control.contention.observe(None);
+        let is_contended = || {
+            self.control.contention.observe(None) || self.control.meters().has_remote_contention()
+        };
         let Some(traffic) = is_contended().then(|| self.traffic()).flatten() else {
             return false;
         };
@@ -114,7 +116,7 @@ impl Connection {
         Some((Arc::clone(traffic), cost))
     }
 
-    /// Completes if a revoked request must end.
+    /// Runs the periodic checks. Returns `Ready` if a revocation requires closing the connection.
     ///
     /// It polls the timer only during a request, so that an idle connection does not wake up.
     fn poll_checks(&self, checks: &mut Interval, context: &mut Context<'_>) -> Poll<()> {
