@@ -6,7 +6,7 @@ updates:
     groups:
       compatible: { update-types: [minor, patch] }
   - package-ecosystem: npm
-    directory: /src/console/web
+    directory: /src/server/console/web
     schedule: { interval: weekly }
     groups:
       compatible: { update-types: [minor, patch] }

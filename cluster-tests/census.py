@@ -2,8 +2,8 @@
 
     scripts/census [--all] [--json] DRIVE...
 
-An independent implementation of src/drive/FORMAT.md, src/drive/files/FORMAT-files.md,
-src/drive/index/FORMAT-runs.md and src/erasure/frame.rs. It writes nothing. Stop the server first.
+An independent implementation of src/storage/drive/FORMAT.md, src/storage/drive/files/FORMAT-files.md,
+src/storage/drive/index/FORMAT-runs.md and src/storage/erasure/frame.rs. It writes nothing. Stop the server first.
 
 A record is healthy if every drive of its erasure set holds it and a shard with valid frame hashes.
 Superseded records, which drives remove lazily, are counted separately. Prints unhealthy records
@@ -207,7 +207,7 @@ def invert(data):
     return bytes(255 - byte for byte in data)
 
 
-# --- The cluster secret (src/cluster-state/secret.rs) -------------------------------------------
+# --- The cluster secret (src/cluster/cluster-state/secret.rs) -------------------------------------------
 
 SHARE_LEN = 51
 
@@ -289,7 +289,7 @@ class Record:
 
 
 class Extent:
-    """A byte range with its own frames, from a record's metadata (src/store/record/metadata.rs)."""
+    """A byte range with its own frames, from a record's metadata (src/storage/store/record/metadata.rs)."""
 
     def __init__(self, fields):
         self.number, self.size = fields.number(2), fields.number(8)

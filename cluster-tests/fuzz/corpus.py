@@ -50,9 +50,9 @@ def dictionary(seeds, output):
     args = {" "}  # libFuzzer rejects an empty dictionary.
     for patterns in re.findall(r"^# Keywords: (.*)", seeds.read_text(), re.MULTILINE):
         for pattern in patterns.split():
-            sources = list(Path("src").glob(pattern))
+            sources = list(Path("src").glob(f"*/{pattern}"))
             if not sources:
-                sys.exit(f"Error: {seeds}: no file matches src/{pattern}")
+                sys.exit(f"Error: {seeds}: no file matches src/*/{pattern}")
             for source in sources:
                 code = source.read_text().partition("\nmod tests {")[0]
                 args.update(re.findall(r'"([\w:/$.-]{2,60})"', code, re.ASCII))

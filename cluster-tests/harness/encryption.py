@@ -58,7 +58,7 @@ def new_tls_server():
     return server
 
 
-# An independent implementation of src/crypto/FORMAT.md.
+# An independent implementation of src/common/crypto/FORMAT.md.
 
 
 def hkdf(key, salt, info):

@@ -216,7 +216,7 @@ def known_names():
     files = [*ROOT.glob("src/**/*.rs"), *filter(pathlib.Path.is_file, ROOT.glob("scripts/*"))]
     names = set(re.findall(r"(?:SARSEN|sarsen)_\w+", "".join(file.read_text() for file in files)))
     # The server lists its variables without their prefix.
-    config = ROOT / "src/server-config"
+    config = ROOT / "src/server/server-config"
     table, families = (config / "names.rs").read_text().split("const NAME_PREFIXES")
     names.update(f"SARSEN_{name}" for name in re.findall(r'\("(\w+)", \w+\)', table + families))
     key_servers = (config / "key_servers.rs").read_text()

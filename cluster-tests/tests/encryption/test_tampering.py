@@ -136,7 +136,7 @@ def test_flipped_shard_header_or_frame_hash_never_corrupts_a_read():
 
 def last_record(log):
     """Returns the offset and size of a segment's last inline record, from its length fields through
-    its frame (src/drive/FORMAT.md).
+    its frame (src/storage/drive/FORMAT.md).
     """
 
     def number(offset, size=4):

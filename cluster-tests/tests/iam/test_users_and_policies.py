@@ -200,7 +200,7 @@ def test_admin_bodies_must_be_signed_bounded_and_encrypted(server):
 
 
 def snapshot(server):
-    """Reads and decrypts the Raft snapshot of a stopped server, as src/cluster-state/record_cipher.rs specifies."""
+    """Reads and decrypts the Raft snapshot of a stopped server, as src/cluster/cluster-state/record_cipher.rs specifies."""
     name = b"raft/snapshot"
     entry = open_drives(server)[0].table.get(bytes(8) + b"\x09" + name)
     assert entry, "no snapshot was written"

@@ -33,7 +33,7 @@ def test_changed_files_and_pages_select_their_tests_even_if_slow():
 
 def test_changed_source_selects_the_folders_that_it_affects():
     cases = [Case(f"{folder}/a.py::t") for folder in ("cluster", "drives", "console")]
-    assert ci.select_affected(cases, {"src/store/commit.rs", "LICENSE"}) == cases[:2]
+    assert ci.select_affected(cases, {"src/storage/store/commit.rs", "LICENSE"}) == cases[:2]
 
 
 def test_mapped_paths_and_folders_exist():

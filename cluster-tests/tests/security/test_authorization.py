@@ -19,10 +19,10 @@ DOCUMENTS = {"DeleteObjects": b"<Delete><Object><Key>gone</Key></Object></Delete
 
 def test_route_tables_cover_every_route():
     """A new route must declare its permissions in `harness/routes.py`."""
-    names = re.findall(r"^    (?:service|bucket|object) (\w+)\(", source("s3-types/op.rs"), re.M)
+    names = re.findall(r"^    (?:service|bucket|object) (\w+)\(", source("common/s3-types/op.rs"), re.M)
     # PostObject is signed in the form and authorized as PutObject; see test_post_object.py.
     assert_equal(set(names) - {"PostObject"}, {row[0] for row in S3}, "S3 operations in the route table")
-    sources = [source(path) for path in sorted((ROOT / "src/admin-api").rglob("*.rs")) if path.name != "tests.rs"]
+    sources = [source(path) for path in sorted((ROOT / "src/api/admin-api").rglob("*.rs")) if path.name != "tests.rs"]
     served = re.findall(r'\("(GET|PUT|POST|DELETE|HEAD)", "([^"]+)"\)', "".join(sources))
     # These share one match arm.
     served += [("POST", "update"), ("POST", "update/start")]

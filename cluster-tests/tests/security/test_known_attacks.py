@@ -48,7 +48,7 @@ def test_signatures_are_compared_in_constant_time():
     """Checks the source, because nanosecond differences cannot be measured on a shared machine."""
     for name in ("key.rs", "sigv2.rs", "sigv4/verify.rs", "sigv4/chunk.rs", "session.rs"):
         assert_equal(
-            bool(re.search(r"\.(ct_eq|verify_slice)\(", source(f"auth/{name}"))),
+            bool(re.search(r"\.(ct_eq|verify_slice)\(", source(f"common/auth/{name}"))),
             True,
             f"{name} uses a constant-time comparison",
         )

@@ -1,7 +1,7 @@
 //! Prints the throughput of reed-solomon-erasure with `simd-accel`, in the format of
 //! `cargo bench -p erasure`. One binary cannot link both this build and the portable one.
 
-#[path = "../../../../src/erasure/benches/measure/mod.rs"]
+#[path = "../../../../src/storage/erasure/benches/measure/mod.rs"]
 mod measure;
 
 use reed_solomon_erasure::galois_8::ReedSolomon;

@@ -1,0 +1,16 @@
+//! Executes administrative operations on the deployment, for the admin API and for operator
+//! commands.
+//!
+//! # Invariants
+//!
+//! - `admin-api` authorizes a request before it reaches [`admin_backend::ClusterAdmin`].
+//! - An operator command must prove that it has the root credential or the cluster secret, and is
+//!   audited before its response is sent.
+
+pub mod admin_backend;
+pub mod backup;
+mod node_admin;
+pub mod operator;
+mod pool_admin;
+mod speedtest;
+pub mod update;

@@ -1,0 +1,159 @@
+//! The directory of staged and previous binaries. All functions block.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{Access, access, statvfs};
+
+use crate::update::process::RUNNING_BINARY;
+
+/// Space that staging leaves free, in bytes.
+const FREE_SPACE_MIN: u64 = 16 << 20;
+
+/// One node's binaries, each stored as `VERSION/sarsen`. A file gets that name only when it is
+/// complete, verified and synced.
+#[derive(Debug, Clone)]
+pub(crate) struct BinaryStore(PathBuf);
+
+impl BinaryStore {
+    /// Returns the store next to the installed binary, from which installing takes one rename.
+    pub(crate) fn beside(program: &Path, owner: &str) -> Self {
+        Self(program.with_file_name(".sarsen-releases").join(owner))
+    }
+
+    /// Creates a private store in `parent`, for a binary that is only checked.
+    pub(crate) fn create_temporary(parent: &Path) -> io::Result<Self> {
+        let suffix = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
+        let root = parent.join(format!("sarsen-check-{suffix:016x}"));
+        DirBuilder::new().mode(0o700).create(&root)?;
+        Ok(Self(root))
+    }
+
+    pub(crate) fn root(&self) -> &Path {
+        &self.0
+    }
+
+    /// Returns the path of a version's binary, which may not exist.
+    pub(crate) fn path(&self, version: &str) -> io::Result<PathBuf> {
+        match release::is_version(version) {
+            true => Ok(self.0.join(version).join("sarsen")),
+            false => Err(io::Error::other(format!("{version:?} is not a version"))),
+        }
+    }
+
+    /// Checks that `size` bytes fit, and returns an unused path to pass to [`publish`] later.
+    pub(crate) fn reserve(&self, version: &str, size: u64) -> io::Result<PathBuf> {
+        let partial = self.path(version)?.with_extension("partial");
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(self.0.join(version))?;
+        remove_if_present(&partial)?;
+        let space = statvfs(&self.0)?;
+        let free = space.f_bavail.saturating_mul(space.f_frsize);
+        let needed = size.saturating_add(FREE_SPACE_MIN);
+        if size > 0 && free < needed {
+            let (free, needed) = (free >> 20, needed.div_ceil(1 << 20));
+            return Err(io::Error::other(format!(
+                "not enough disk space: {needed} MiB are needed and {free} MiB are free"
+            )));
+        }
+        Ok(partial)
+    }
+
+    /// Stores the binary of this process, and returns its path.
+    pub(crate) fn retain_running(&self, program: &Path) -> io::Result<PathBuf> {
+        let (path, running) = (self.path(release::VERSION)?, fs::metadata(RUNNING_BINARY)?);
+        let is_running = |path: &Path| {
+            fs::metadata(path)
+                .is_ok_and(|it| (it.dev(), it.ino()) == (running.dev(), running.ino()))
+        };
+        if is_running(&path) {
+            return Ok(path);
+        }
+        let partial = self.reserve(release::VERSION, 0)?;
+        // The installed file may have been replaced since this process started.
+        if fs::hard_link(program, &partial).is_err() || !is_running(&partial) {
+            fs::copy(
+                RUNNING_BINARY,
+                self.reserve(release::VERSION, running.len())?,
+            )?;
+        }
+        publish(&partial)
+    }
+
+    /// Removes all versions except `keep`.
+    pub(crate) fn prune(&self, keep: &[String]) -> io::Result<()> {
+        for entry in fs::read_dir(&self.0).into_iter().flatten() {
+            let entry = entry?;
+            if !keep.iter().any(|version| entry.file_name() == **version) {
+                fs::remove_dir_all(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Durably gives a complete binary its final name, and returns that.
+pub(crate) fn publish(partial: &Path) -> io::Result<PathBuf> {
+    let path = partial.with_extension("");
+    File::open(partial)?.sync_all()?;
+    fs::rename(partial, &path)?;
+    // The directories of the version, the node and the store may all be new.
+    for directory in path.ancestors().skip(1).take(3) {
+        File::open(directory)?.sync_all()?;
+    }
+    Ok(path)
+}
+
+/// Atomically and durably makes a stored binary the installed one. Needs no free space.
+pub(crate) fn install(binary: &Path, program: &Path) -> io::Result<()> {
+    let link = binary.with_extension("link");
+    remove_if_present(&link)?;
+    fs::hard_link(binary, &link)?;
+    fs::rename(&link, program)?;
+    // `rename` does nothing if both names already refer to the same file.
+    remove_if_present(&link)?;
+    File::open(program.with_file_name("."))?.sync_all()
+}
+
+/// Returns whether this process may replace the installed binary.
+pub(crate) fn is_replaceable(program: &Path) -> bool {
+    program
+        .ancestors()
+        .take(2)
+        .all(|path| access(path, Access::WRITE_OK).is_ok())
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn installed_binary_survives_repetition_and_pruning() {
+        let directory = tempfile::tempdir().unwrap();
+        let program = directory.path().join("sarsen");
+        let store = BinaryStore::beside(&program, "node");
+        for version in ["1.0.0", "2.0.0", "2.0.0"] {
+            let partial = store.reserve(version, 5).unwrap();
+            fs::write(&partial, version).unwrap();
+            let binary = publish(&partial).unwrap();
+            install(&binary, &program).unwrap();
+            install(&binary, &program).unwrap();
+        }
+        store.prune(&["1.0.0".to_owned()]).unwrap();
+        assert_eq!(fs::read(&program).unwrap(), b"2.0.0");
+        assert_eq!(fs::read(store.path("1.0.0").unwrap()).unwrap(), b"1.0.0");
+        assert!(!store.path("2.0.0").unwrap().exists());
+        assert!(store.path("../..").is_err() && store.reserve("3.0.0", u64::MAX).is_err());
+    }
+}

@@ -1,0 +1,158 @@
+//! The PUT and GET probe of a restarted node.
+//!
+//! Signed HTTP requests pass over an in-memory connection to a private instance of the S3 service.
+//! The probe therefore also works while the service is frozen or root access is disabled.
+
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use auth::{AccessKey, PayloadHash, SecretKey, Signer};
+use bytes::Bytes;
+use http::header::HOST;
+use http::{Method, Request, StatusCode};
+use http_body_util::{BodyExt, Full};
+use hyper::client::conn::http1::handshake;
+use hyper_util::rt::TokioIo;
+use s3_api::{Quotas, S3Handler, S3HandlerConfig};
+use s3_types::Domains;
+use server_http::counters::Metrics;
+use server_http::listen::HttpServer;
+use server_node::s3_service::S3Service;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::update::Updater;
+
+/// The keys and sizes of the objects. One is stored inline, and one in shard files.
+const OBJECTS: [(&str, usize); 2] = [("/small", 4 << 10), ("/large", 1 << 20)];
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+type Response = (StatusCode, Bytes);
+
+impl Updater {
+    /// Writes objects to a temporary bucket, and reads them back.
+    pub(crate) async fn probe(&self) -> Result<(), String> {
+        self.send(Method::PUT, "", Bytes::new(), StatusCode::CONFLICT)
+            .await?;
+        for (key, size) in OBJECTS {
+            let mut data = vec![0; size];
+            getrandom::fill(&mut data).map_err(|error| error.to_string())?;
+            // Full drives must not block the restart that adds capacity.
+            let full = StatusCode::INSUFFICIENT_STORAGE;
+            if self
+                .send(Method::PUT, key, data.clone().into(), full)
+                .await?
+                .0
+                != full
+                && self
+                    .send(Method::GET, key, Bytes::new(), StatusCode::OK)
+                    .await?
+                    .1
+                    != data
+            {
+                return Err("GET returned other data than was written".to_owned());
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the probe's objects and bucket. The coordinator does this, because the probing node
+    /// may crash.
+    pub(crate) async fn remove_probe_bucket(&self) -> Result<(), String> {
+        for key in OBJECTS.map(|(key, _)| key).into_iter().chain([""]) {
+            self.send(Method::DELETE, key, Bytes::new(), StatusCode::NOT_FOUND)
+                .await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn probe_bucket(&self) -> String {
+        format!("sarsen-probe-{}", self.node.topology.deployment)
+    }
+
+    /// Sends a request. Fails unless the status is a success or `tolerated`.
+    async fn send(
+        &self,
+        method: Method,
+        key: &str,
+        body: Bytes,
+        tolerated: StatusCode,
+    ) -> Result<Response, String> {
+        let path = format!("/{}{key}", self.probe_bucket());
+        match timeout(REQUEST_TIMEOUT, self.round_trip(&method, &path, body)).await {
+            Ok(Ok((status, body))) if status.is_success() || status == tolerated => {
+                Ok((status, body))
+            }
+            Ok(Ok((status, _))) => Err(format!("{method} returned {status}")),
+            Ok(Err(error)) => Err(format!("{method} failed: {error}")),
+            Err(_) => Err(format!("{method} timed out")),
+        }
+    }
+
+    async fn round_trip(
+        &self,
+        method: &Method,
+        path: &str,
+        body: Bytes,
+    ) -> Result<Response, Box<dyn Error + Send + Sync>> {
+        let root = self.node.cluster_state.view().root.clone();
+        let root = root.ok_or("there is no root credential")?;
+        let access_key =
+            AccessKey::parse(&root.access_key).ok_or("the root access key is invalid")?;
+        let request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header(HOST, "localhost");
+        let mut request = request.body(Full::new(body))?;
+        let (headers, now) = (request.headers_mut(), self.node.cluster_state.now());
+        Signer::new(access_key, SecretKey::new(&root.secret_key), "us-east-1").sign(
+            method,
+            (path, ""),
+            headers,
+            PayloadHash::Unsigned,
+            now,
+        );
+        let (mut sender, connection) =
+            handshake(TokioIo::new(self.s3_server().connect_in_memory())).await?;
+        tokio::spawn(connection);
+        let response = sender.send_request(request).await?;
+        Ok((response.status(), response.collect().await?.to_bytes()))
+    }
+
+    fn s3_server(&self) -> HttpServer<S3Service> {
+        let (node, limits, usage) = (&self.node, &self.config.limits, self.node.usage.clone());
+        let handler = S3Handler::new(S3HandlerConfig {
+            store: Arc::clone(&node.store),
+            cluster_state: Arc::clone(&node.cluster_state),
+            iam: Arc::new(iam::Iam::new(Arc::clone(&node.cluster_state), None)),
+            keyring: Arc::clone(&node.keyring),
+            replicator: Arc::clone(&node.replicator),
+            // An outage of the key server must not look like a bad release.
+            encryption: self
+                .config
+                .keys
+                .default_encryption
+                .clone()
+                .filter(|_| node.keyring.health().last_error.is_none()),
+            region: None,
+            domains: Domains::default(),
+            body_idle_timeout: limits.idle_timeout,
+            notifier: Arc::clone(&node.sources.notifier),
+            // The probe opens no event stream.
+            subscribe: Box::new(|_| tokio::sync::mpsc::channel(1).1),
+            quotas: Arc::new(Quotas::new(Box::new(move |bucket| {
+                usage.borrow().bytes(bucket)
+            }))),
+        });
+        let (metrics, (_, not_frozen)) = (Arc::new(Metrics::new()), watch::channel(false));
+        let service = S3Service::new(
+            handler,
+            Arc::clone(&metrics),
+            OBJECTS.len(),
+            limits,
+            not_frozen,
+        );
+        HttpServer::new(service, None, Vec::new(), metrics, limits)
+    }
+}

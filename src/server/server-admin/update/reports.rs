@@ -1,0 +1,138 @@
+//! Builds this node's report, and collects those of its peers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use proto::admin::{RolloutReport, RolloutReportRequest};
+use rollout::{NodeReport, Observation, ObservedNode, RolloutState, TaskResult};
+use server_node::drives::drive_handle::is_online;
+use server_telemetry::health::RaftMargin;
+use types::NodeId;
+
+use crate::update::Updater;
+use crate::update::process::TrialState;
+
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Updater {
+    /// Describes this node, and whether it could serve without the node that the request names.
+    pub fn report(&self, request: RolloutReportRequest) -> RolloutReport {
+        let (node, result) = (&self.node, self.result.lock().clone());
+        let can_spare = |next| {
+            let health = node.health_for(next);
+            (
+                health.sets_serve_without_node() && node.can_spare(next),
+                health.raft_margin == RaftMargin::Spare,
+            )
+        };
+        let (sets_can_spare, raft_can_spare) = request
+            .next_node
+            .map(NodeId::new)
+            .map(can_spare)
+            .unwrap_or_default();
+        let (online_drives, is_healed) = node.health_summary();
+        RolloutReport {
+            version: release::VERSION.to_owned(),
+            incarnation: self.incarnation,
+            is_external: self.is_external(),
+            is_stopping: *node.draining.borrow(),
+            is_on_trial: *self.process.trial_state.lock() != TrialState::None,
+            fallback_reason: self.process.fallback_reason().map(str::to_owned),
+            finished_task: result.as_ref().map(|it| it.task),
+            task_error: result.and_then(|it| it.error),
+            local_drives: self.local_drives(),
+            online_drives: online_drives as u64,
+            is_caught_up: self.catch_up.lock().check(node, is_healed),
+            sets_can_spare,
+            raft_can_spare,
+        }
+    }
+
+    /// Returns the number of this node's online drives in pools that all nodes have configured.
+    pub(crate) fn local_drives(&self) -> u64 {
+        let (topology, store) = (&self.node.topology, &self.node.store);
+        let sets = topology
+            .sets
+            .iter()
+            .filter(|set| store.is_pool_in_use(set.id.0));
+        let drives = sets.flat_map(|set| &set.drives);
+        drives
+            .filter(|it| it.node() == topology.node_id && is_online(it))
+            .count() as u64
+    }
+
+    pub(crate) fn leader(&self) -> Option<u64> {
+        match self.node.admin_client {
+            Some(_) => self.node.cluster_state.leader(),
+            None => Some(self.node.cluster_state.node()),
+        }
+    }
+
+    /// Returns the client addresses of all nodes, by ID.
+    pub(crate) fn addresses(&self) -> BTreeMap<u64, String> {
+        let cluster_state = &self.node.cluster_state;
+        let own = (
+            cluster_state.node(),
+            self.node.sources.node_info.node.clone(),
+        );
+        cluster_state.peers().into_iter().chain([own]).collect()
+    }
+
+    /// Queries all live nodes.
+    pub(crate) async fn observe(&self, state: &RolloutState) -> Observation {
+        let (leader, own_id) = (self.leader(), self.node.cluster_state.node());
+        let rollout = state.current.as_ref().filter(|it| it.is_in_progress());
+        let request = RolloutReportRequest {
+            next_node: rollout.and_then(|it| it.next_node(leader)),
+        };
+        let client = self.node.admin_client.as_ref();
+        let peers = client.into_iter().flat_map(|it| it.live_peers());
+        let live: BTreeSet<u64> = peers.map(|it| it.node.as_u64()).chain([own_id]).collect();
+        let observe = |(id, address): (u64, String)| {
+            let is_alive = live.contains(&id);
+            async move {
+                let report = match client.filter(|_| id != own_id) {
+                    None => Some(self.report(request)),
+                    Some(client) if is_alive => client
+                        .call_with_timeout(NodeId::new(id), request, REPORT_TIMEOUT)
+                        .await
+                        .ok(),
+                    Some(_) => None,
+                };
+                (
+                    id,
+                    ObservedNode {
+                        address,
+                        is_alive,
+                        report: report.map(from_proto),
+                    },
+                )
+            }
+        };
+        let nodes = join_all(self.addresses().into_iter().map(observe)).await;
+        Observation {
+            leader,
+            nodes: nodes.into_iter().collect(),
+            is_overdue: false,
+        }
+    }
+}
+
+fn from_proto(report: RolloutReport) -> NodeReport {
+    let error = report.task_error;
+    NodeReport {
+        version: report.version,
+        incarnation: report.incarnation,
+        is_external: report.is_external,
+        is_stopping: report.is_stopping,
+        is_on_trial: report.is_on_trial,
+        fallback_reason: report.fallback_reason,
+        result: report.finished_task.map(|task| TaskResult { task, error }),
+        local_drives: report.local_drives,
+        online_drives: report.online_drives,
+        is_caught_up: report.is_caught_up,
+        sets_can_spare: report.sets_can_spare,
+        raft_can_spare: report.raft_can_spare,
+    }
+}

@@ -1,0 +1,460 @@
+//! Server configuration: command-line flags and environment variables, parsed at startup.
+//!
+//! # Invariants
+//!
+//! - This crate writes nothing to disk.
+//! - Runtime settings are stored in the cluster state. The configuration is recomputed with
+//!   [`Config::with_settings`] whenever they change.
+
+mod acme;
+mod certs_command;
+mod command;
+mod credential;
+mod drives;
+mod environment;
+mod error;
+mod flags;
+mod identity;
+mod key_servers;
+mod keys;
+mod ldap;
+mod local_node;
+mod names;
+mod nodes;
+mod notify_targets;
+mod oidc;
+mod origins;
+mod plugin;
+mod runtime;
+mod settings;
+mod tls;
+mod trust;
+mod update;
+mod values;
+mod web_console;
+mod webhooks;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+pub use acme::AcmeConfig;
+pub use certs_command::{CertsAction, CertsCommand, SigningArgs};
+pub use command::{Command, LossConsent, RecoveryMode, RemoteNode, read};
+pub use credential::Credential;
+pub use drives::Pool;
+pub use environment::{Environment, ProcessEnvironment};
+pub use error::Error;
+use flags::Flags;
+pub use identity::IdentityConfig;
+pub use keys::KmsConfig;
+use lifecycle::DayLength;
+pub use local_node::find_local_node;
+use maintenance::MaintenanceConfig;
+pub use nodes::{Endpoint, NodeAddress, Scheme};
+pub use origins::CorsOrigins;
+pub use runtime::StartupEnv;
+use runtime::{maintenance_config, region, request_limits, state_limits};
+use server_host::fs_check::FsPolicy;
+use settings::{Setting, Settings};
+pub use tls::{CertificateFiles, Tls};
+pub use trust::{TrustConfig, TrustedProxies};
+use types::{NodeId, parse_duration};
+pub use update::UpdateConfig;
+pub use values::{Address, SecretBytes};
+use values::{is_host, parse_bool};
+pub use web_console::ConsoleConfig;
+pub use webhooks::{Webhook, Webhooks};
+
+/// The configuration of a server process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Config {
+    /// The listen address.
+    pub address: Address,
+    /// The web console.
+    pub console: ConsoleConfig,
+    /// TLS for client connections.
+    pub tls: Tls,
+    /// The pools and their drives.
+    pub pools: Vec<Pool>,
+    /// Whether a new pool may tolerate fewer failures than an existing one.
+    pub allow_weaker_pool: bool,
+    /// The nodes that hold the drives. IDs count from 1 in argument order, unless other IDs were
+    /// assigned earlier. Empty if all drives are local directories.
+    pub nodes: BTreeMap<NodeId, NodeAddress>,
+    /// The root credential from the environment. If `None`, the stored one is used or a new one is
+    /// generated.
+    pub root: Option<Credential>,
+    /// Which file systems that are unsafe for production are accepted as drives.
+    pub fs_policy: FsPolicy,
+    /// The region that requests must be signed for. `None` accepts any region.
+    pub region: Option<String>,
+    /// The domains for virtual-hosted-style requests, in lower case.
+    pub domains: Vec<String>,
+    /// The allowed CORS origins.
+    pub cors_origins: CorsOrigins,
+    /// Request limits and timeouts.
+    pub limits: Limits,
+    /// Logging and banner options.
+    pub output: Output,
+    /// The authentication required for metrics.
+    pub metrics: MetricsAccess,
+    /// Trusted proxies, IAM staleness and root access.
+    pub trust: TrustConfig,
+    /// The schedule and rate limits of background maintenance.
+    pub maintenance: MaintenanceConfig,
+    /// The length of a day in lifecycle rules.
+    pub lifecycle_day: DayLength,
+    /// How many changes this node queues for one remote target.
+    pub replication_queue_limit: u64,
+    /// Limits on the cluster state, for changes made through this node.
+    pub state_limits: cluster_state::Limits,
+    /// The external identity providers.
+    pub identity: IdentityConfig,
+    /// The targets of audit records and logs.
+    pub webhooks: Webhooks,
+    /// The targets of bucket notifications, including disabled and invalid ones.
+    pub notify_targets: Vec<notify::TargetSettings>,
+    /// The directory for data that must be kept off the drives.
+    pub state_dir: Option<PathBuf>,
+    /// The user's home directory, which holds the node's records if there is no state directory.
+    pub home_dir: Option<PathBuf>,
+    /// The cluster secret, if it is configured rather than generated.
+    pub cluster_secret: Option<SecretBytes>,
+    /// Key sources for object encryption.
+    pub keys: KmsConfig,
+    /// Rolling updates.
+    pub update: UpdateConfig,
+    /// Warnings to log at startup, one line each.
+    pub warnings: Vec<String>,
+    /// The inputs needed to recompute this configuration when runtime settings change.
+    pub startup_env: StartupEnv,
+}
+
+/// Request limits and timeouts of the HTTP server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Limits {
+    /// Maximum number of concurrent requests. `None` selects it automatically.
+    pub requests_max: Option<usize>,
+    /// How long a request may wait for a request slot.
+    pub queue_timeout: Duration,
+    /// How long a client may take to send the request headers.
+    pub header_timeout: Duration,
+    /// How long a connection may stay idle.
+    pub idle_timeout: Duration,
+    /// How long a stopping server waits for requests in flight.
+    pub shutdown_timeout: Duration,
+    /// A fixed duration for STS sessions. `None` uses the duration that the client requests.
+    pub session_duration: Option<Duration>,
+}
+
+/// Logging and banner options.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Output {
+    /// The log format.
+    pub format: LogFormat,
+    /// The log filter, as `tracing` directives.
+    pub filter: String,
+    /// The contents of the startup banner.
+    pub banner: Banner,
+}
+
+/// The log format.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LogFormat {
+    /// Human-readable lines.
+    Human,
+    /// One JSON object per line.
+    Json,
+}
+
+/// The contents of the startup banner.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Banner {
+    /// The complete banner.
+    Full,
+    /// No addresses and no names.
+    Anonymous,
+    /// No banner.
+    Quiet,
+}
+
+/// The authentication required for metrics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MetricsAccess {
+    /// A JWT signed with a user's secret key.
+    Token,
+    /// No authentication.
+    Public,
+}
+
+/// Builds and validates the configuration from flags and environment variables.
+fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
+    reject_unsupported_flags(flags)?;
+    let mut warnings = settings.check_names()?;
+    for flag in &flags.ignored {
+        warnings.push(format!(
+            "--{flag} is ignored: Sarsen has no equivalent option"
+        ));
+    }
+    let is_on = |name| match settings.value(name) {
+        Some(setting) => setting.parse_with(parse_bool, "on or off"),
+        None => Ok(false),
+    };
+    let dev = is_on("DEV")?;
+    let fs_policy = match (dev, is_on("CI_CD")?) {
+        (true, _) => FsPolicy::AllowAll,
+        (false, true) => FsPolicy::AllowMemory,
+        (false, false) => FsPolicy::Strict,
+    };
+    let certs_dir = certs_dir(flags, settings);
+    let certs_dir = certs_dir.as_deref();
+    let tls = tls::read(settings, certs_dir, flags.server.tls.as_deref())?;
+    let configured = settings.value("CERTS_DIR").map(|setting| setting.value);
+    if let (Tls::Plain, Some(directory)) = (&tls, certs_dir.or(configured.as_deref())) {
+        // `--config-dir` alone does not enable TLS.
+        if flags.common.certs_dir.is_some() || configured.is_some() {
+            tls::check_directory(directory)?;
+        }
+        warnings.push(format!(
+            "{directory} does not contain public.crt and private.key"
+        ));
+    }
+    let address = address(flags, settings)?;
+    let configured = &flags.server.drives;
+    let drives = drives::read(settings, configured, address.port, &tls, &mut warnings)?;
+    Ok(Config {
+        address,
+        console: web_console::read(settings, flags.server.console_address.as_deref(), dev)?,
+        tls,
+        pools: drives.pools,
+        allow_weaker_pool: flags.server.allow_weaker_pool || is_on("ALLOW_WEAKER_POOL")?,
+        nodes: (1..).map(NodeId::new).zip(drives.nodes).collect(),
+        root: credential::root(settings, dev, &mut warnings)?,
+        fs_policy,
+        region: region(settings)?,
+        domains: domains(settings)?,
+        cors_origins: CorsOrigins::read(settings, &mut warnings),
+        limits: limits(flags, settings)?,
+        output: output(flags, settings)?,
+        metrics: metrics_access(settings)?,
+        trust: trust::read(settings)?,
+        maintenance: maintenance_config(settings)?,
+        lifecycle_day: lifecycle_day(settings, dev)?,
+        replication_queue_limit: replication_queue_limit(settings)?,
+        state_limits: state_limits(settings)?,
+        identity: identity::read(settings, certs_dir, &mut warnings)?,
+        webhooks: webhooks::read(settings, certs_dir)?,
+        notify_targets: notify_targets::read(&settings.variables(), &BTreeMap::new()),
+        state_dir: settings
+            .value("STATE_DIR")
+            .map(|setting| setting.value.into()),
+        home_dir: settings.value_by_full_name("HOME").map(PathBuf::from),
+        cluster_secret: cluster_secret(settings)?,
+        keys: keys::read(
+            settings,
+            key_servers::read(settings, certs_dir, &mut warnings)?,
+        )?,
+        update: update::read(settings)?,
+        warnings: check_storage_class_optimize(settings, warnings)?,
+        startup_env: StartupEnv::new(settings, certs_dir),
+    })
+}
+
+/// Returns the certificate directory selected by flags. MinIO's `--config-dir` is used only for its
+/// `certs` subdirectory.
+fn certs_dir(flags: &Flags, settings: &Settings<'_>) -> Option<String> {
+    let config_dir = flags.server.config_dir.as_ref();
+    let config_dir = config_dir.filter(|_| settings.value("CERTS_DIR").is_none());
+    let configured = flags.common.certs_dir.clone();
+    configured.or(config_dir.map(|directory| format!("{directory}/certs")))
+}
+
+/// Rejects the MinIO flags that are not implemented, and that it would be unsafe to ignore.
+fn reject_unsupported_flags(flags: &Flags) -> Result<(), Error> {
+    let unsupported = [
+        // The file can hold the root credential, the listen address and the certificate directory.
+        (
+            "--config",
+            flags.server.config.is_some(),
+            "not implemented; pass the file's pools as arguments, and its settings as flags or variables",
+        ),
+        // The server would listen on networks that the flag excludes.
+        (
+            "--interface",
+            flags.server.interface.is_some(),
+            "not implemented; pass the interface's IP address in --address",
+        ),
+    ];
+    match unsupported.into_iter().find(|(_, given, _)| *given) {
+        Some((name, _, reason)) => Err(Error::setting(name, reason)),
+        None => Ok(()),
+    }
+}
+
+fn address(flags: &Flags, settings: &Settings<'_>) -> Result<Address, Error> {
+    let expected = "HOST:PORT or :PORT";
+    let flag = flags.server.address.as_ref();
+    let flag = flag.map(|value| Setting {
+        name: "--address".to_owned(),
+        value: value.clone(),
+    });
+    match flag.or_else(|| settings.value("ADDRESS")) {
+        Some(setting) => setting.parse_with(Address::parse, expected),
+        None => Ok(Address {
+            host: String::new(),
+            port: 9000,
+        }),
+    }
+}
+
+fn domains(settings: &Settings<'_>) -> Result<Vec<String>, Error> {
+    let Some(setting) = settings.value("DOMAIN") else {
+        return Ok(Vec::new());
+    };
+    let domain = |text: &str| {
+        let text = text.trim().to_ascii_lowercase();
+        let host = Address::parse(&text).map_or(text, |address| address.host);
+        is_host(&host).then_some(host)
+    };
+    setting.parse_with(
+        |text| text.split(',').map(domain).collect(),
+        "a list of domain names",
+    )
+}
+
+fn limits(flags: &Flags, settings: &Settings<'_>) -> Result<Limits, Error> {
+    let flag = |name: &str, value: &Option<String>, default: u64| match value {
+        Some(value) => Setting {
+            name: name.to_owned(),
+            value: value.clone(),
+        }
+        .parse_with(parse_duration, "a duration such as 30s"),
+        None => Ok(Duration::from_secs(default)),
+    };
+    let (requests_max, queue_timeout) = request_limits(settings)?;
+    let parse_lifetime = |text: &str| {
+        parse_duration(text).filter(|lifetime| admin_api::SESSION_DURATION_RANGE.contains(lifetime))
+    };
+    let session_duration = settings
+        .value("STS_DURATION")
+        .map(|setting| setting.parse_with(parse_lifetime, "a duration from 15m to 8760h"));
+    Ok(Limits {
+        requests_max,
+        queue_timeout,
+        header_timeout: flag(
+            "--read-header-timeout",
+            &flags.server.read_header_timeout,
+            10,
+        )?,
+        idle_timeout: flag("--idle-timeout", &flags.server.idle_timeout, 75)?,
+        shutdown_timeout: flag("--shutdown-timeout", &flags.server.shutdown_timeout, 30)?,
+        session_duration: session_duration.transpose()?,
+    })
+}
+
+fn output(flags: &Flags, settings: &Settings<'_>) -> Result<Output, Error> {
+    let format = |text: &str| match text {
+        "human" => Some(LogFormat::Human),
+        "json" => Some(LogFormat::Json),
+        _ => None,
+    };
+    let format = match settings.value("LOG_FORMAT") {
+        _ if flags.common.json => LogFormat::Json,
+        Some(setting) => setting.parse_with(format, "human or json")?,
+        None => LogFormat::Human,
+    };
+    let banner = if flags.common.quiet {
+        Banner::Quiet
+    } else if flags.common.anonymous {
+        Banner::Anonymous
+    } else {
+        Banner::Full
+    };
+    let filter = settings
+        .value("LOG")
+        .map_or_else(|| "info".to_owned(), |setting| setting.value);
+    Ok(Output {
+        format,
+        filter,
+        banner,
+    })
+}
+
+/// Reads the length of a day. A short one would delete production data early.
+fn lifecycle_day(settings: &Settings<'_>, dev: bool) -> Result<DayLength, Error> {
+    let parser = |text: &str| DayLength::new(parse_duration(text)?);
+    match settings.value("LIFECYCLE_DAY") {
+        None => Ok(DayLength::default()),
+        Some(setting) if dev => setting.parse_with(parser, "a duration from 1s to 24h"),
+        Some(setting) => Err(setting.error("allowed only with SARSEN_DEV=on")),
+    }
+}
+
+fn replication_queue_limit(settings: &Settings<'_>) -> Result<u64, Error> {
+    let parser = |text: &str| text.parse().ok().filter(|limit| *limit > 0);
+    match settings.value("REPLICATION_QUEUE_LIMIT") {
+        None => Ok(100_000),
+        Some(setting) => setting.parse_with(parser, "a positive number"),
+    }
+}
+
+fn metrics_access(settings: &Settings<'_>) -> Result<MetricsAccess, Error> {
+    let parser = |text: &str| match text.to_ascii_lowercase().as_str() {
+        "jwt" => Some(MetricsAccess::Token),
+        "public" => Some(MetricsAccess::Public),
+        _ => None,
+    };
+    match settings.value("PROMETHEUS_AUTH_TYPE") {
+        Some(setting) => setting.parse_with(parser, "jwt or public"),
+        None => Ok(MetricsAccess::Token),
+    }
+}
+
+fn cluster_secret(settings: &Settings<'_>) -> Result<Option<SecretBytes>, Error> {
+    let Some(setting) = settings.value_or_file("CLUSTER_SECRET")? else {
+        return Ok(None);
+    };
+    // The value is not echoed, because it may be the secret with a typo.
+    let problem = "not 32 bytes as base64 or hexadecimal digits";
+    SecretBytes::parse(&setting.value)
+        .map(Some)
+        .ok_or_else(|| setting.error(problem))
+}
+
+/// Validates `STORAGE_CLASS_OPTIMIZE`. Parity always increases while drives are offline, so
+/// `capacity` only adds a warning.
+fn check_storage_class_optimize(
+    settings: &Settings<'_>,
+    mut warnings: Vec<String>,
+) -> Result<Vec<String>, Error> {
+    if let Some(setting) = settings.value("STORAGE_CLASS_OPTIMIZE") {
+        match setting.value.as_str() {
+            "availability" => {}
+            "capacity" => {
+                warnings.push(format!("{} is ignored: not implemented yet", setting.name))
+            }
+            _ => return Err(setting.error("neither availability nor capacity")),
+        }
+    }
+    Ok(warnings)
+}
+
+/// Parses a `sarsen server` command line.
+///
+/// # Errors
+///
+/// Fails if an argument or variable is invalid.
+#[cfg(any(test, feature = "fixture"))]
+pub fn load(
+    arguments: impl IntoIterator<Item = std::ffi::OsString>,
+    environment: &dyn Environment,
+) -> Result<Config, Error> {
+    match read(arguments, environment)? {
+        Command::Serve(config) => Ok(*config),
+        other => panic!("{other:?} is not a server command"),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,234 @@
+//! The server's interface to the operating system: host metrics, resource limits, signals and
+//! memory.
+//!
+//! # Invariants
+//!
+//! - Reading a metric or limit never fails: a value that the host does not provide has a default.
+//! - The `Debug` output of a [`secret::Secret`] never shows its value.
+
+pub mod allocator;
+pub mod certs;
+pub mod fs_check;
+pub mod panics;
+pub mod profile;
+pub mod secret;
+pub mod shutdown;
+
+use std::ffi::CStr;
+use std::fs::read_to_string;
+use std::net::IpAddr;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::thread::available_parallelism;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use admin_api::{HostMemory, HostMetrics};
+use procfs::net::InterfaceDeviceStatus;
+use procfs::{Current, CurrentSI, FromBufRead, KernelStats, Meminfo, ProcError, ProcessCGroups};
+use rustix::fs::{major, minor};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::system::{sysinfo, uname};
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+/// The fixed-point scale of load averages in sysinfo(2).
+const LOAD_UNIT: u64 = 1 << 16;
+/// An open file limit below this is logged, because clients may have to wait for a connection.
+const LOW_FILE_LIMIT: u64 = 4096;
+
+/// Keeps one of tokio's blocking threads from exiting after ten idle seconds. Never returns.
+///
+/// If the pool is empty and the system cannot create a thread, `spawn_blocking` panics in its
+/// caller, which may be a task that is never restarted.
+pub async fn keep_blocking_thread_alive() {
+    loop {
+        // Use a separate task to contain that panic.
+        tokio::spawn(async { spawn_blocking(|| ()).await });
+        sleep(Duration::from_secs(4)).await;
+    }
+}
+
+/// Reads the host's metrics. The fields that describe the node keep their defaults.
+pub fn host_metrics() -> HostMetrics {
+    let (system, info) = (uname(), sysinfo());
+    let text = |text: &CStr| text.to_string_lossy().into_owned();
+    // Unavailable values are reported as zero.
+    HostMetrics {
+        processors: available_parallelism().map_or(1, usize::from),
+        cpu_time_ms: KernelStats::current().map_or([0; 3], cpu_time_ms),
+        load: info.loads.map(|load| load * 100 / LOAD_UNIT),
+        memory: Meminfo::current().map(host_memory).unwrap_or_default(),
+        traffic: InterfaceDeviceStatus::current().map_or([0; 2], external_traffic),
+        system: [
+            text(system.sysname()),
+            text(system.release()),
+            text(system.machine()),
+        ],
+        uptime_secs: u64::try_from(info.uptime).unwrap_or(0),
+        ..HostMetrics::default()
+    }
+}
+
+/// Raises the open file limit to the hard limit.
+pub fn raise_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    let raised = Rlimit {
+        current: limit.maximum,
+        maximum: limit.maximum,
+    };
+    if let Err(error) = setrlimit(Resource::Nofile, raised) {
+        tracing::warn!(%error, "failed to raise the open file limit");
+    }
+    if let Some(files) = limit.maximum.filter(|files| *files < LOW_FILE_LIMIT) {
+        tracing::warn!(
+            files,
+            "the open file limit is low; connections are limited to half of it"
+        );
+    }
+}
+
+/// Returns this process's limit on open file descriptors.
+pub fn descriptors_max() -> u64 {
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// Returns the memory available in bytes: physical memory or the lowest cgroup limit. See
+/// cgroups(7).
+pub fn memory_max() -> u64 {
+    let physical = match Meminfo::current() {
+        Ok(info) => Some(info.mem_total),
+        // The parser rejects a file that lacks any standard field, as a sandbox's may.
+        Err(ProcError::InternalError(_)) => {
+            Some(sysinfo().totalram * u64::from(sysinfo().mem_unit))
+        }
+        Err(_) => None,
+    };
+    memory_max_with(physical, |path| read_to_string(path).unwrap_or_default())
+}
+
+fn memory_max_with(physical: Option<u64>, read_file: impl Fn(&str) -> String) -> u64 {
+    let groups = ProcessCGroups::from_buf_read(read_file("/proc/self/cgroup").as_bytes());
+    let unified = groups.iter().flatten().find(|group| group.hierarchy == 0);
+    let group_path = unified.map_or("/", |group| &group.pathname);
+    let file = |group: &Path| format!("/sys/fs/cgroup{}/memory.max", group.display());
+    let files = Path::new(group_path).ancestors().map(file);
+    let cgroup_v1 = "/sys/fs/cgroup/memory/memory.limit_in_bytes".to_owned();
+    let limits = files.chain([cgroup_v1]);
+    let limits = limits.filter_map(|file| read_file(&file).trim().parse().ok());
+    let physical = physical.filter(|total| *total > 0);
+    limits.chain(physical).min().unwrap_or(u64::MAX)
+}
+
+/// Returns the I/O counters of a directory's block device, or `None` on an error or timeout.
+pub async fn device_counters(directory: PathBuf) -> Option<Vec<u64>> {
+    let found = timeout(
+        Duration::from_secs(1),
+        spawn_blocking(move || directory.metadata()),
+    );
+    let device = found.await.ok()?.ok()?.ok()?.dev();
+    let stat = read_to_string(format!(
+        "/sys/dev/block/{}:{}/stat",
+        major(device),
+        minor(device)
+    ))
+    .ok()?;
+    Some(stat.split_whitespace().flat_map(str::parse).collect())
+}
+
+/// Sums the time of all processors into user, system and idle time.
+fn cpu_time_ms(KernelStats { total, .. }: KernelStats) -> [u64; 3] {
+    let interrupts = total.irq_ms().unwrap_or(0) + total.softirq_ms().unwrap_or(0);
+    [
+        total.user_ms() + total.nice_ms(),
+        total.system_ms() + interrupts,
+        total.idle_ms() + total.iowait_ms().unwrap_or(0),
+    ]
+}
+
+fn host_memory(info: Meminfo) -> HostMemory {
+    HostMemory {
+        total: info.mem_total,
+        free: info.mem_free,
+        available: info.mem_available.unwrap_or(0),
+        cached: info.cached,
+    }
+}
+
+/// Sums the bytes received and sent, excluding loopback.
+fn external_traffic(devices: InterfaceDeviceStatus) -> [u64; 2] {
+    let external = devices.0.values().filter(|device| device.name != "lo");
+    external.fold([0, 0], |[received, sent], device| {
+        [received + device.recv_bytes, sent + device.sent_bytes]
+    })
+}
+
+/// Returns the wall-clock time in milliseconds since the Unix epoch.
+pub fn clock_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Returns this machine's IP addresses, except link-local ones.
+pub fn interfaces() -> Vec<IpAddr> {
+    let found = if_addrs::get_if_addrs().unwrap_or_default();
+    let mut addresses: Vec<IpAddr> = found
+        .into_iter()
+        .filter(|interface| !interface.is_link_local())
+        .map(|interface| interface.ip())
+        .collect();
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses
+}
+
+#[cfg(test)]
+mod tests {
+    use procfs::{FromBufReadSI, current_system_info};
+
+    use super::*;
+
+    #[test]
+    fn parses_cpu_memory_and_network_counters() {
+        let stat =
+            "cpu  200 100 30 4000 1000 10 10 0 0 0\ncpu0 1 1 1 1\nctxt 1\nbtime 1\nprocesses 1\n";
+        let stat = KernelStats::from_buf_read(stat.as_bytes(), current_system_info()).unwrap();
+        assert_eq!(cpu_time_ms(stat), [3000, 500, 50_000]);
+        let info = "MemTotal:  10 kB\nMemFree:    2 kB\nMemAvailable:  7 kB\nBuffers: 1 kB\nCached:  4 kB\nSwapCached: 9 kB\n";
+        // The parser requires a complete file, and uses the last line with each name.
+        let info = read_to_string("/proc/meminfo").unwrap() + info;
+        let memory = host_memory(Meminfo::from_buf_read(info.as_bytes()).unwrap());
+        assert_eq!(
+            [memory.total, memory.free, memory.available, memory.cached],
+            [10, 2, 7, 4].map(|kib| kib * 1024)
+        );
+        let devices = "Inter-|   Receive |  Transmit\n face |bytes packets|bytes\n    \
+                       lo: 9 9 9 9 9 9 9 9 9 9 9 9 9 9 9 9\n  \
+                       eth0: 5 1 0 0 0 0 0 0 7 1 0 0 0 0 0 0\n  \
+                       eth1: 1 1 0 0 0 0 0 0 2 1 0 0 0 0 0 0\n";
+        let devices = InterfaceDeviceStatus::from_buf_read(devices.as_bytes()).unwrap();
+        assert_eq!(external_traffic(devices), [6, 9]);
+    }
+
+    #[test]
+    fn memory_limit_is_lowest_of_all_ancestor_cgroups() {
+        let read_file = |path: &str| match path {
+            "/proc/self/cgroup" => "0::/slice/unit\n",
+            "/sys/fs/cgroup/slice/unit/memory.max" => "max\n",
+            "/sys/fs/cgroup/slice/memory.max" => "4096\n",
+            _ => "",
+        };
+        let read_file = |path: &str| read_file(path).to_owned();
+        assert_eq!(memory_max_with(Some(8192), read_file), 4096);
+        assert_eq!(memory_max_with(Some(1024), read_file), 1024);
+        assert_eq!(memory_max_with(None, |_| String::new()), u64::MAX);
+    }
+
+    #[test]
+    fn reads_plausible_metrics_from_this_host() {
+        let metrics = host_metrics();
+        assert!(metrics.processors > 0 && metrics.cpu_time_ms[2] > 0);
+        assert!(metrics.memory.total > metrics.memory.free);
+        assert!(memory_max() <= metrics.memory.total);
+        assert!(metrics.system.iter().all(|text| !text.is_empty()));
+    }
+}

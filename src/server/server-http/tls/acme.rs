@@ -1,0 +1,108 @@
+//! Renewal and storage of a certificate from an ACME server such as Let's Encrypt (RFC 8555).
+
+mod challenges;
+mod order;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use challenges::Challenges;
+use order::{Error, order};
+use server_config::AcmeConfig;
+use server_host::certs::files::{CertPair, FileMode, write_atomic};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+
+/// How long one order may take, with all its requests.
+const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
+/// Delay after the first failure. It doubles, to stay within Let's Encrypt's limit of five failures
+/// per hour.
+const INITIAL_BACKOFF: Duration = Duration::from_secs(120);
+/// The longest sleep between checks, because the clock may change or the file may be removed.
+const SLEEP_MAX: Duration = Duration::from_secs(3600);
+
+/// Orders the certificate and renews it before it expires.
+#[derive(Debug)]
+pub(super) struct Renewer {
+    config: AcmeConfig,
+    /// Specific to the ACME server, because a staging account or certificate is not valid
+    /// elsewhere.
+    directory: PathBuf,
+    pub(super) challenges: Challenges,
+    /// Triggers an immediate check.
+    pub(super) wake: Notify,
+}
+
+impl Renewer {
+    pub(super) fn new(config: &AcmeConfig) -> Self {
+        let server = config.url.trim_start_matches("https://");
+        let server = server.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        Self {
+            config: config.clone(),
+            directory: config.certs_dir.join("acme").join(server),
+            challenges: Challenges::default(),
+            wake: Notify::new(),
+        }
+    }
+
+    pub(super) fn pair(&self) -> CertPair {
+        CertPair::in_file(self.directory.join("certificate.pem"))
+    }
+
+    /// Renews the certificate whenever it is due, and signals `renewed` each time. Never returns.
+    pub(super) async fn run(self: Arc<Self>, renewed: Arc<Notify>) {
+        let mut retry = INITIAL_BACKOFF;
+        loop {
+            let pause = match self.renew_if_due(&renewed).await {
+                Ok(due_in) => {
+                    retry = INITIAL_BACKOFF;
+                    due_in.min(SLEEP_MAX)
+                }
+                Err(error) => {
+                    let pause = retry;
+                    retry = SLEEP_MAX.min(retry * 2);
+                    tracing::error!(%error, retry_s = pause.as_secs(), "failed to obtain a certificate from the ACME server");
+                    pause
+                }
+            };
+            // Both a timeout and a wake-up lead to the next check.
+            let _ = timeout(pause, self.wake.notified()).await;
+        }
+    }
+
+    /// Orders a certificate if one is due, and returns the time until the next renewal.
+    async fn renew_if_due(&self, renewed: &Notify) -> Result<Duration, Error> {
+        if let Some(due_in) = self.due_in() {
+            return Ok(due_in);
+        }
+        let account = self.directory.join("account.json");
+        let ordering = order(&self.config, &account, &self.challenges);
+        let pem = timeout(ORDER_TIMEOUT, ordering).await;
+        self.challenges.clear();
+        // Validate before replacing: the current certificate may be valid for weeks, and an invalid
+        // one would prevent startup.
+        let (pem, candidate) = (pem??, CertPair::in_file(self.directory.join("offered.pem")));
+        write_atomic(&candidate.certificate, &pem, FileMode::Private)?;
+        let read = candidate.read(None);
+        let _ = std::fs::remove_file(&candidate.certificate);
+        read?;
+        write_atomic(&self.pair().certificate, pem, FileMode::Private)?;
+        renewed.notify_one();
+        tracing::info!(domains = ?self.config.domains, "the ACME server issued a certificate");
+        self.due_in().ok_or(Error::AlreadyDue)
+    }
+
+    /// Returns the time until a third of the validity period remains. `None` if renewal is overdue,
+    /// or no certificate covers all domains.
+    fn due_in(&self) -> Option<Duration> {
+        let (_, details) = self.pair().read(None).ok()?;
+        let mut domains = self.config.domains.iter();
+        if !domains.all(|domain| details.names().contains(domain)) {
+            return None;
+        }
+        let validity = details.not_after.duration_since(details.not_before).ok()?;
+        let due = details.not_after - validity / 3;
+        due.duration_since(SystemTime::now()).ok()
+    }
+}

@@ -1,0 +1,354 @@
+//! Bucket usage. Each drive keeps counters, the Raft leader sums them, and the other nodes fetch
+//! the result (decision 0062).
+
+mod collector;
+mod drives;
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{ClusterState, IndexKey, Shared, State};
+pub use collector::run_collector;
+use drive::{ObjectDistribution, UsageCounters};
+pub use drives::{report_drive_usage, run_full_counts};
+use futures_util::future::BoxFuture;
+use proto::admin::{BucketTotals, BucketUsageRequest, BucketUsageResponse};
+use s3_api::ScannedUsage;
+use serde::{Deserialize, Serialize};
+use server_telemetry::metrics::{BucketMetrics, Usage};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use types::{BucketId, BucketUsage, NodeId, QuotaCharge, Timestamp};
+
+use crate::node_admin_client::NodeAdminClient;
+
+/// Interval for fetching usage from the leader if any bucket has a quota.
+const QUOTA_FETCH_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval without quotas, when usage is needed only for metrics.
+const METRICS_FETCH_INTERVAL: Duration = Duration::from_secs(10);
+/// Buckets per response. At up to 400 bytes each, a page fits in one message between nodes.
+const PAGE_LEN: usize = 10_000;
+
+/// The usage of all buckets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsageSnapshot {
+    /// When the totals last changed, in milliseconds since the Unix epoch. Zero if there are none.
+    pub counted_ms: u64,
+    /// All writes before this time are included. It orders snapshots, and is `None` for a stored one.
+    #[serde(skip)]
+    until: Option<Instant>,
+    /// By bucket ID: objects, versions, delete markers, bytes.
+    buckets: Shared<BTreeMap<u64, [u64; 4]>>,
+    /// By bucket ID. Only metrics need it, so it is not stored, and is empty until the first count.
+    #[serde(skip)]
+    distributions: Shared<BTreeMap<u64, ObjectDistribution>>,
+    /// By bucket ID: bytes in the parts of open uploads.
+    #[serde(default)]
+    parts: BTreeMap<u64, u64>,
+    /// By bucket ID: overhead bytes and charged objects, as in [`UsageCounters`].
+    #[serde(default)]
+    charges: Shared<BTreeMap<u64, [u64; 2]>>,
+    /// By pool: the lowest parity of any object version.
+    #[serde(default)]
+    pub(crate) lowest_parity: BTreeMap<u32, u32>,
+}
+
+impl UsageSnapshot {
+    /// Returns the page that another node requested.
+    pub fn page(&self, request: BucketUsageRequest) -> BucketUsageResponse {
+        let mut page = BucketUsageResponse {
+            counted_ms: self.counted_ms,
+            age_ms: self
+                .until
+                .and_then(|until| until.elapsed().as_millis().try_into().ok()),
+            lowest_parity: self.lowest_parity.clone(),
+            ..BucketUsageResponse::default()
+        };
+        if request.known_ms == self.counted_ms {
+            return page;
+        }
+        let next = self.buckets.range(request.first_bucket..).nth(PAGE_LEN);
+        let next = next.map(|(id, _)| *id);
+        let ids = (
+            Included(request.first_bucket),
+            next.map_or(Unbounded, Excluded),
+        );
+        for (&id, &[objects, versions, delete_markers, bytes]) in self.buckets.range(ids) {
+            let distribution = self.distribution(id);
+            let [overhead_bytes, charged_objects] =
+                self.charges.get(&id).copied().unwrap_or_default();
+            let totals = BucketTotals {
+                overhead_bytes,
+                charged_objects,
+                size_counts: distribution.sizes.into(),
+                version_counts: distribution.versions.into(),
+                objects,
+                versions,
+                delete_markers,
+                bytes,
+                ..BucketTotals::default()
+            };
+            page.buckets.insert(id, totals);
+        }
+        page.parts.extend(self.parts.range(ids));
+        page.next = next;
+        page
+    }
+
+    /// Fetches another node's snapshot. Returns `None` if that fails or a new count interrupts it.
+    pub(crate) async fn fetch(&self, admin_client: &NodeAdminClient, node: NodeId) -> Option<Self> {
+        self.fetch_pages(|request| async move { admin_client.call(node, request).await.ok() })
+            .await
+    }
+
+    async fn fetch_pages<F>(&self, fetch_page: impl Fn(BucketUsageRequest) -> F) -> Option<Self>
+    where
+        F: Future<Output = Option<BucketUsageResponse>>,
+    {
+        let known_ms = self.counted_ms;
+        let requested_at = Instant::now();
+        let mut all = fetch_page(BucketUsageRequest {
+            known_ms,
+            first_bucket: 0,
+        })
+        .await?;
+        let until = all
+            .age_ms
+            .and_then(|age| requested_at.checked_sub(Duration::from_millis(age)));
+        if all.counted_ms == known_ms {
+            return Some(Self {
+                until,
+                lowest_parity: all.lowest_parity,
+                ..self.clone()
+            });
+        }
+        while let Some(first) = all.next {
+            let page = fetch_page(BucketUsageRequest {
+                known_ms,
+                first_bucket: first,
+            })
+            .await?;
+            if page.counted_ms != all.counted_ms {
+                return None;
+            }
+            all.buckets.extend(page.buckets);
+            all.parts.extend(page.parts);
+            all.next = page.next.filter(|next| *next > first);
+        }
+        let distributions = all
+            .buckets
+            .iter()
+            .map(|(id, it)| (*id, drives::to_counters(it).distribution));
+        let distributions: BTreeMap<_, _> = distributions.collect();
+        let charges: BTreeMap<_, _> = all
+            .buckets
+            .iter()
+            .map(|(id, it)| (*id, [it.overhead_bytes, it.charged_objects]))
+            .collect();
+        let to_array = |it: BucketTotals| [it.objects, it.versions, it.delete_markers, it.bytes];
+        let buckets = all.buckets.into_iter().map(|(id, it)| (id, to_array(it)));
+        Some(Self {
+            counted_ms: all.counted_ms,
+            until,
+            buckets: buckets.collect::<BTreeMap<_, _>>().into(),
+            distributions: distributions.into(),
+            parts: all.parts,
+            charges: charges.into(),
+            lowest_parity: all.lowest_parity,
+        })
+    }
+
+    /// Builds the next snapshot. It keeps `counted_ms` if the totals are unchanged, so that other
+    /// nodes do not fetch them again.
+    fn with_totals(
+        &self,
+        totals: &BTreeMap<u64, UsageCounters>,
+        until: Option<Instant>,
+        now: Timestamp,
+    ) -> Self {
+        let to_array = |it: &UsageCounters| [it.objects, it.versions, it.delete_markers, it.bytes];
+        let buckets = totals.iter().map(|(id, it)| (*id, to_array(it)));
+        let distributions = totals.iter().map(|(id, it)| (*id, it.distribution));
+        let parts = totals.iter().map(|(id, it)| (*id, it.part_bytes));
+        let charges = totals
+            .iter()
+            .map(|(id, it)| (*id, [it.overhead_bytes, it.charged_objects]));
+        let mut next = Self {
+            counted_ms: self.counted_ms,
+            until: self.until,
+            buckets: buckets.collect::<BTreeMap<_, _>>().into(),
+            distributions: distributions.collect::<BTreeMap<_, _>>().into(),
+            parts: parts.filter(|(_, bytes)| *bytes > 0).collect(),
+            charges: charges.collect::<BTreeMap<_, _>>().into(),
+            lowest_parity: self.lowest_parity.clone(),
+        };
+        if next != *self || self.counted_ms == 0 {
+            next.counted_ms = now.as_millis() + u64::from(now.as_millis() == self.counted_ms);
+        }
+        Self { until, ..next }
+    }
+
+    pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
+        self.until > other.until || other.counted_ms == 0
+    }
+
+    fn charged(&self, bucket: u64) -> QuotaCharge {
+        let data = self.buckets.get(&bucket).map_or(0, |[.., bytes]| *bytes);
+        let parts = self.parts.get(&bucket).copied().unwrap_or(0);
+        let [overhead, objects] = self.charges.get(&bucket).copied().unwrap_or_default();
+        QuotaCharge {
+            bytes: data.saturating_add(parts).saturating_add(overhead),
+            objects,
+        }
+    }
+
+    fn distribution(&self, bucket: u64) -> ObjectDistribution {
+        self.distributions.get(&bucket).copied().unwrap_or_default()
+    }
+
+    /// Returns the bytes in a bucket and the time up to which writes are included.
+    pub fn bytes(&self, bucket: BucketId) -> ScannedUsage {
+        let totals = self.buckets.get(&bucket.as_u64());
+        ScannedUsage {
+            version_bytes: totals.map_or(0, |[.., bytes]| *bytes),
+            charged: self.charged(bucket.as_u64()),
+            until: self.until,
+        }
+    }
+
+    /// Returns the bytes in all buckets.
+    pub fn total_bytes(&self) -> u64 {
+        self.buckets.values().map(|[.., bytes]| *bytes).sum()
+    }
+
+    /// Returns the metrics of the existing buckets, or `None` before the first count.
+    pub fn to_metrics(&self, state: &State, now: Timestamp) -> Option<Usage> {
+        let totals = self.buckets();
+        let buckets = state.buckets.iter().map(|(name, bucket)| BucketMetrics {
+            name: name.clone(),
+            usage: totals.get(&bucket.id()).copied().unwrap_or_default(),
+            distribution: self.distribution(bucket.id().as_u64()),
+            quota: bucket.quota,
+            object_quota: bucket.object_quota,
+        });
+        (self.counted_ms > 0).then(|| Usage {
+            age: Duration::from_millis(now.as_millis().saturating_sub(self.counted_ms)),
+            buckets: buckets.collect(),
+        })
+    }
+
+    /// Returns the usage of each counted bucket.
+    pub fn buckets(&self) -> BTreeMap<BucketId, BucketUsage> {
+        let bucket = |(id, totals): (&u64, &[u64; 4])| {
+            let [objects, versions, delete_markers, bytes] = *totals;
+            let usage = BucketUsage {
+                charged: self.charged(*id),
+                objects,
+                versions,
+                delete_markers,
+                bytes,
+            };
+            (BucketId::from_u64(*id), usage)
+        };
+        self.buckets.iter().map(bucket).collect()
+    }
+}
+
+/// Periodically fetches usage from the leader, if that is another node. Never returns.
+pub fn follow_leader(
+    cluster_state: Arc<ClusterState>,
+    admin_client: NodeAdminClient,
+    sender: watch::Sender<UsageSnapshot>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let has_quota = |state: &State| state.buckets.find(IndexKey::HasQuota).next().is_some();
+        let mut due = Instant::now();
+        loop {
+            let leader = cluster_state
+                .leader()
+                .filter(|_| !cluster_state.is_leader());
+            if let Some(leader) =
+                leader.filter(|_| due <= Instant::now() || has_quota(&cluster_state.view()))
+            {
+                due = Instant::now() + METRICS_FETCH_INTERVAL;
+                let known = sender.borrow().clone();
+                let fetched = known.fetch(&admin_client, NodeId::new(leader)).await;
+                sender.send_if_modified(|known| {
+                    let newer = fetched.filter(|fetched| fetched.is_newer_than(known));
+                    newer.map(|newer| *known = newer).is_some()
+                });
+            }
+            sleep(QUOTA_FETCH_INTERVAL).await;
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn large_snapshot_is_sent_in_pages_and_only_once() {
+        let distribution = ObjectDistribution {
+            sizes: [u64::MAX; _],
+            versions: [u64::MAX; _],
+        };
+        let counters = UsageCounters {
+            parities: [0; 8],
+            bytes: u64::MAX,
+            part_bytes: u64::MAX,
+            objects: u64::MAX,
+            versions: u64::MAX,
+            delete_markers: u64::MAX,
+            uploads: u64::MAX,
+            overhead_bytes: u64::MAX,
+            charged_objects: u64::MAX,
+            distribution,
+        };
+        let totals = (0..3 * PAGE_LEN as u64).map(|id| (u64::MAX - id, counters));
+        let mut source = UsageSnapshot::default().with_totals(
+            &totals.collect(),
+            Some(Instant::now()),
+            Timestamp::default(),
+        );
+        let sent = std::cell::Cell::new(0);
+        let fetch = async |known: &UsageSnapshot, source: &UsageSnapshot| {
+            let fetch_page = |request| {
+                let page = source.page(request);
+                let len = proto::Message::encoded_len(&page);
+                assert!(len < rpc::Peers::CALL_LEN_MAX, "{len}");
+                sent.set(len);
+                std::future::ready(Some(page))
+            };
+            known.fetch_pages(fetch_page).await.unwrap()
+        };
+        let copy = fetch(&UsageSnapshot::default(), &source).await;
+        assert!(copy == source);
+        sleep(Duration::from_secs(1)).await;
+        source.until = Some(Instant::now());
+        assert!(fetch(&copy, &source).await == source);
+        assert!(sent.get() < 200, "{}", sent.get());
+    }
+
+    #[test]
+    fn snapshot_gets_new_version_only_if_totals_change() {
+        let totals = |part_bytes| {
+            let counters = UsageCounters {
+                part_bytes,
+                ..UsageCounters::default()
+            };
+            BTreeMap::from([(1, counters)])
+        };
+        let (start, at) = (Instant::now(), Timestamp::from_millis);
+        let until = |seconds| Some(start + Duration::from_secs(seconds));
+        let first = UsageSnapshot::default().with_totals(&totals(5), until(1), at(900));
+        let same = first.with_totals(&totals(5), until(2), at(901));
+        assert_eq!((same.counted_ms, same.until), (900, until(2)));
+        for wall_clock in [at(900), at(1)] {
+            let next = same.with_totals(&totals(6), until(3), wall_clock);
+            assert!(next.counted_ms != same.counted_ms && next.is_newer_than(&same));
+        }
+    }
+}

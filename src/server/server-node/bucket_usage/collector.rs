@@ -1,0 +1,366 @@
+//! Sums the usage counters of all erasure sets. Only the Raft leader does this.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{ClusterState, Pools};
+use drive::UsageCounters;
+use futures_util::future::{BoxFuture, join, join_all};
+use proto::admin::{DriveUsageRequest, DriveUsageResponse};
+use store::Store;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use types::{NodeId, Timestamp};
+
+use super::UsageSnapshot;
+use super::drives::{SetId, SetUsage, report_drive_usage};
+use crate::drives::discovery::Topology;
+use crate::node_admin_client::NodeAdminClient;
+
+/// Minimum pause between two rounds.
+const ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// Added to the pause for each bucket, because a round reads the counters of all of them.
+const PAUSE_PER_BUCKET: Duration = Duration::from_micros(200);
+/// Limit on buckets times erasure sets in one response. Each takes less than 400 bytes.
+const COUNTERS_PER_RESPONSE: usize = 4096;
+/// Metadata key under which the drives store a snapshot. It is used after a restart, until the
+/// counters of all sets are available.
+const CHECKPOINT_KEY: &str = "upkeep/inventory";
+/// Minimum time between two checkpoints, which are written to every drive.
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The responses of the nodes that responded.
+type Responses = BTreeMap<NodeId, DriveUsageResponse>;
+
+/// What the result of a round depends on.
+#[derive(PartialEq, Eq)]
+struct RoundInputs {
+    /// The version of each node's counters.
+    versions: BTreeMap<NodeId, u64>,
+    /// The sorted IDs of all buckets.
+    buckets: Vec<u64>,
+    /// The sets that can contain data.
+    sets: Vec<SetId>,
+}
+
+/// The state that is kept between rounds.
+#[derive(Default)]
+struct Collector {
+    /// The inputs of the last round, unless it has to be repeated.
+    inputs: Option<RoundInputs>,
+    /// The time until which the published snapshot includes all changes.
+    until: Option<Instant>,
+}
+
+impl Collector {
+    /// Updates the snapshot. It stays unchanged, and `None` is returned, if no drive of some set
+    /// reports its counters.
+    ///
+    /// A node that fails to respond gets no further requests, so it delays the round only once.
+    async fn run_round<F: Future<Output = Responses>>(
+        &mut self,
+        (buckets, sets): (Vec<u64>, Vec<SetId>),
+        mut nodes: Vec<NodeId>,
+        query: impl Fn(Vec<NodeId>, DriveUsageRequest) -> F,
+        sender: &watch::Sender<UsageSnapshot>,
+        now: Timestamp,
+    ) -> Option<()> {
+        let started = Instant::now();
+        let versions = query(nodes, DriveUsageRequest::default()).await;
+        nodes = versions.keys().copied().collect();
+        let versions = versions.into_iter();
+        let inputs = RoundInputs {
+            versions: versions.map(|(node, it)| (node, it.version)).collect(),
+            buckets,
+            sets,
+        };
+        if self.inputs.as_ref() == Some(&inputs) {
+            self.until = Some(started);
+            sender.send_modify(|snapshot| snapshot.until = Some(started));
+            return Some(());
+        }
+        let (mut totals, mut lag) = (BTreeMap::new(), Duration::ZERO);
+        let mut lowest_parity = BTreeMap::new();
+        let page_len = (COUNTERS_PER_RESPONSE / inputs.sets.len().max(1)).max(1);
+        for page in inputs.buckets.chunks(page_len) {
+            let request = DriveUsageRequest {
+                first_bucket: *page.first()?,
+                end_bucket: page.last()?.saturating_add(1),
+            };
+            let responses = query(nodes, request).await;
+            nodes = responses.keys().copied().collect();
+            totals.extend(page.iter().map(|id| (*id, UsageCounters::default())));
+            for set in &inputs.sets {
+                let usage = merge_reports(*set, &responses)?;
+                lag = lag.max(usage.lag);
+                let existing = usage
+                    .buckets
+                    .iter()
+                    .filter(|(id, _)| totals.contains_key(*id));
+                let counts = existing.flat_map(|(_, counters)| (0..).zip(counters.parities));
+                for (parity, _) in counts.filter(|(_, count)| *count > 0) {
+                    let lowest: &mut u32 = lowest_parity.entry(set.0.into()).or_insert(parity);
+                    *lowest = parity.min(*lowest);
+                }
+                add_set(&mut totals, usage);
+            }
+        }
+        // A drive that becomes busy reports its last flush, which can precede the last round.
+        // Quotas no longer track the writes in between.
+        let until = started.checked_sub(lag);
+        if until >= self.until {
+            let snapshot = sender.borrow().with_totals(&totals, until, now);
+            sender.send_replace(UsageSnapshot {
+                lowest_parity,
+                ..snapshot
+            });
+            let is_complete = lag.is_zero() && nodes.len() == inputs.versions.len();
+            *self = Self {
+                inputs: is_complete.then_some(inputs),
+                until,
+            };
+        }
+        Some(())
+    }
+}
+
+/// Combines what all nodes report about one set.
+fn merge_reports((pool, set): SetId, responses: &Responses) -> Option<SetUsage> {
+    let reports = responses.values().flat_map(|response| &response.sets);
+    let reports = reports.filter(|it| (it.pool, it.set) == (u32::from(pool), u32::from(set)));
+    SetUsage::merge(&reports.map(SetUsage::from_proto).collect::<Vec<_>>())
+}
+
+/// Adds a set's usage to the buckets in `totals`. Any others have been deleted.
+fn add_set(totals: &mut BTreeMap<u64, UsageCounters>, usage: SetUsage) {
+    for (id, mut counters) in usage.buckets {
+        // Removing the parts of a closed upload may have to wait for an offline drive.
+        if counters.uploads == 0 {
+            counters.part_bytes = 0;
+        }
+        totals.entry(id).and_modify(|total| *total += counters);
+    }
+}
+
+/// Returns the sets that can contain data, or `None` if this node was started without some of them.
+fn sets_in_use(topology: &Topology, pools: &Pools) -> Option<Vec<SetId>> {
+    let used = pools.slot_owners.iter().chain(pools.migrations.values());
+    let mut used: BTreeSet<u16> = used.copied().collect();
+    used.extend(pools.slot_owners.is_empty().then_some(0));
+    let sets = topology.sets.iter().map(|set| set.id);
+    let sets = sets.filter(|(pool, _)| used.contains(pool));
+    used.is_subset(&topology.pools()).then(|| sets.collect())
+}
+
+/// Sends a request to this node and to `nodes`. A build without counters rejects it.
+async fn query_nodes(
+    topology: &Topology,
+    admin_client: Option<&NodeAdminClient>,
+    nodes: Vec<NodeId>,
+    request: DriveUsageRequest,
+) -> Responses {
+    let mut calls = Vec::new();
+    for node in nodes {
+        if let Some(client) = admin_client
+            && node != topology.node_id
+        {
+            calls.push(async move { (node, client.call(node, request).await) });
+        }
+    }
+    let (local, remote) = join(report_drive_usage(topology, request), join_all(calls)).await;
+    let remote = remote.into_iter();
+    let remote = remote.filter_map(|(node, response)| Some((node, response.ok()?)));
+    remote.chain([(topology.node_id, local)]).collect()
+}
+
+/// Returns the other nodes that gossip reports as live.
+fn live_peers(admin_client: Option<&NodeAdminClient>) -> Vec<NodeId> {
+    let peers = admin_client
+        .into_iter()
+        .flat_map(NodeAdminClient::live_peers);
+    peers.map(|member| member.node).collect()
+}
+
+/// Publishes the stored snapshot, unless there is a better one by now.
+async fn load_checkpoint(store: &Store, sender: &watch::Sender<UsageSnapshot>) {
+    let stored = store.load_checkpoint(CHECKPOINT_KEY).await;
+    if let Some(stored) = stored.and_then(|stored| serde_json::from_slice(&stored).ok()) {
+        sender.send_if_modified(|known| (known.counted_ms == 0).then(|| *known = stored).is_some());
+    }
+}
+
+/// Keeps the snapshot current whenever this node is the leader or the only node. Never returns.
+pub fn run_collector(
+    cluster_state: Arc<ClusterState>,
+    (topology, store): (Arc<Topology>, Arc<Store>),
+    admin_client: Option<NodeAdminClient>,
+    sender: watch::Sender<UsageSnapshot>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (mut collector, mut is_first_round) = (Collector::default(), true);
+        let (mut saved_at, mut saved_ms) = (Instant::now(), 0);
+        loop {
+            let (state, mut pause) = (cluster_state.view(), ROUND_INTERVAL);
+            if (admin_client.is_none() || cluster_state.is_leader())
+                && let Some(sets) = sets_in_use(&topology, &state.pools)
+            {
+                let buckets = state.buckets.values().map(|it| it.id().as_u64());
+                let mut buckets: Vec<u64> = buckets.collect();
+                buckets.sort_unstable();
+                pause += PAUSE_PER_BUCKET * u32::try_from(buckets.len()).unwrap_or(u32::MAX);
+                let client = admin_client.as_ref();
+                let query = |nodes, request| query_nodes(&topology, client, nodes, request);
+                let (scope, peers) = ((buckets, sets), live_peers(client));
+                collector
+                    .run_round(scope, peers, query, &sender, cluster_state.now())
+                    .await;
+            } else {
+                collector = Collector::default();
+            }
+            drop(state);
+            let snapshot = sender.borrow().clone();
+            if std::mem::take(&mut is_first_round) && snapshot.counted_ms == 0 {
+                load_checkpoint(&store, &sender).await;
+            } else if collector.until.is_some()
+                && snapshot.counted_ms != saved_ms
+                && saved_at.elapsed() >= CHECKPOINT_INTERVAL
+                && let Ok(text) = serde_json::to_vec(&snapshot)
+            {
+                (saved_at, saved_ms) = (Instant::now(), snapshot.counted_ms);
+                store.save_checkpoint(CHECKPOINT_KEY, text).await;
+            }
+            sleep(pause).await;
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::{Cell, RefCell};
+
+    use types::BucketId;
+
+    use super::*;
+
+    /// What a node reports about bucket 1: set number, drives, lag in seconds, bytes.
+    type Report = (u16, u32, u64, u64);
+
+    struct Leader {
+        collector: Collector,
+        sender: watch::Sender<UsageSnapshot>,
+        /// Requests for counters, as opposed to versions.
+        reads: Cell<usize>,
+    }
+
+    impl Leader {
+        fn new() -> Self {
+            Self {
+                collector: Collector::default(),
+                sender: watch::Sender::new(UsageSnapshot::default()),
+                reads: Cell::new(0),
+            }
+        }
+
+        /// Runs a round over two sets, with one node per report. Returns the bytes in bucket 1.
+        async fn round(&mut self, version: u64, reports: &[Report]) -> u64 {
+            let respond = |(node, &(set, drives, lag, bytes)): (u64, &Report)| {
+                let counters = UsageCounters {
+                    bytes,
+                    ..UsageCounters::default()
+                };
+                let usage = SetUsage {
+                    drives,
+                    lag: Duration::from_secs(lag),
+                    // Bucket 2 has been deleted.
+                    buckets: [(1, counters), (2, counters)].into(),
+                };
+                let sets = vec![usage.into_proto((0, set))];
+                (NodeId::new(node), DriveUsageResponse { version, sets })
+            };
+            let query = |_: Vec<NodeId>, request: DriveUsageRequest| {
+                let is_read = request.first_bucket < request.end_bucket;
+                self.reads.set(self.reads.get() + usize::from(is_read));
+                std::future::ready((0..).zip(reports).map(respond).collect())
+            };
+            let scope = (vec![1, 3], vec![(0, 0), (0, 1)]);
+            self.collector
+                .run_round(scope, Vec::new(), query, &self.sender, Timestamp::default())
+                .await;
+            let snapshot = self.sender.borrow();
+            let bytes = snapshot.bytes(BucketId::from_u64(1)).version_bytes;
+            assert_eq!(snapshot.total_bytes(), bytes);
+            bytes
+        }
+
+        fn until(&self) -> Option<Instant> {
+            self.sender.borrow().until
+        }
+    }
+
+    #[tokio::test]
+    async fn sums_sets_and_ignores_minority_of_stale_drives() {
+        let first_set = [(0, 1, 0, 5), (0, 1, 0, 5), (0, 4, 0, 10), (0, 1, 0, 99)];
+        let reports = [&first_set[..], &[(1, 4, 0, 200)]].concat();
+        assert_eq!(Leader::new().round(1, &reports).await, 210);
+    }
+
+    #[tokio::test]
+    async fn keeps_snapshot_while_no_drive_of_a_set_reports() {
+        let mut leader = Leader::new();
+        leader.round(1, &[(0, 4, 0, 10)]).await;
+        assert_eq!(leader.sender.borrow().counted_ms, 0);
+        assert_eq!(leader.round(1, &[(0, 4, 0, 10), (1, 1, 0, 20)]).await, 30);
+        let until = leader.until();
+        sleep(Duration::from_millis(2)).await;
+        assert_eq!(leader.round(2, &[(0, 4, 0, 11)]).await, 30);
+        assert_eq!(leader.until(), until);
+    }
+
+    #[tokio::test]
+    async fn reads_no_counters_while_nothing_changes() {
+        let (mut leader, reports) = (Leader::new(), [(0, 4, 0, 10), (1, 4, 0, 20)]);
+        leader.round(1, &reports).await;
+        let until = leader.until();
+        sleep(Duration::from_millis(2)).await;
+        leader.round(1, &reports).await;
+        assert_eq!(leader.reads.get(), 1);
+        assert!(leader.until() > until);
+        leader.round(2, &reports).await;
+        assert_eq!(leader.reads.get(), 2);
+    }
+
+    #[tokio::test]
+    async fn stops_querying_node_after_its_first_failure() {
+        let queried = RefCell::new(Vec::new());
+        // One more node fails with each request.
+        let query = |mut nodes: Vec<NodeId>, _: DriveUsageRequest| {
+            queried.borrow_mut().push(nodes.len());
+            nodes.pop();
+            let respond = |node: NodeId| (node, DriveUsageResponse::default());
+            std::future::ready(nodes.into_iter().map(respond).collect::<Responses>())
+        };
+        let two_pages: Vec<u64> = (1..).take(COUNTERS_PER_RESPONSE + 1).collect();
+        let nodes: Vec<NodeId> = (0..4).map(NodeId::new).collect();
+        let sender = watch::Sender::new(UsageSnapshot::default());
+        let (mut collector, scope) = (Collector::default(), (two_pages, Vec::new()));
+        collector
+            .run_round(scope, nodes, query, &sender, Timestamp::default())
+            .await;
+        assert_eq!(*queried.borrow(), [4, 3, 2]);
+        assert!(collector.inputs.is_none(), "the round has to be repeated");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn lagging_counters_never_replace_newer_ones() {
+        let mut leader = Leader::new();
+        assert_eq!(leader.round(1, &[(0, 4, 0, 10), (1, 4, 0, 20)]).await, 30);
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(leader.round(2, &[(0, 4, 3, 0), (1, 4, 0, 20)]).await, 30);
+        let lagging = [(0, 4, 1, 50), (1, 4, 0, 20)];
+        for _ in 0..2 {
+            assert_eq!(leader.round(3, &lagging).await, 70);
+            assert!(leader.until() <= Instant::now().checked_sub(Duration::from_secs(1)));
+        }
+    }
+}

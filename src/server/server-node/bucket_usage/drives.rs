@@ -1,0 +1,194 @@
+//! Reads the usage counters of this node's drives, and runs their full counts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::Arc;
+use std::time::Duration;
+
+use drive::{Drive, DriveUsage, Error, LocalDrive, ObjectDistribution, Status, UsageCounters};
+use futures_util::future::{BoxFuture, join_all};
+use proto::admin::{self as pb, BucketTotals, DriveUsageRequest, DriveUsageResponse};
+use tokio::time::{Instant, sleep};
+
+use crate::drives::discovery::Topology;
+use crate::drives::drive_handle::DriveHandle;
+
+/// Interval for checking whether a drive needs a full count.
+const FULL_COUNT_POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The pool, and the number of an erasure set within it.
+pub(super) type SetId = (u16, u16);
+
+/// The usage of one erasure set, according to some of its drives.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct SetUsage {
+    /// How many drives this stands for.
+    pub(super) drives: u32,
+    /// Changes made within this time may be missing.
+    pub(super) lag: Duration,
+    /// By bucket ID. Empty buckets may be absent.
+    pub(super) buckets: BTreeMap<u64, UsageCounters>,
+}
+
+impl SetUsage {
+    fn from_drive(usage: DriveUsage) -> Self {
+        let buckets = usage.buckets.into_iter();
+        Self {
+            drives: 1,
+            lag: usage.lag,
+            buckets: buckets.map(|(id, it)| (id.as_u64(), it)).collect(),
+        }
+    }
+
+    /// Combines reports about one set into the median for each bucket. Returns `None` if there are
+    /// none.
+    ///
+    /// Every drive has a record of every version, so one would suffice. The median ignores a
+    /// minority that has missed writes, or has records that never committed.
+    pub(super) fn merge(reports: &[Self]) -> Option<Self> {
+        let ids = reports.iter().flat_map(|report| report.buckets.keys());
+        let counters = |id: &u64| {
+            let counters_of = |report: &Self| report.buckets.get(id).copied().unwrap_or_default();
+            Some((*id, median(reports, counters_of)?))
+        };
+        let ids: BTreeSet<&u64> = ids.collect();
+        Some(Self {
+            drives: (reports.iter().map(|it| it.drives)).fold(0, u32::saturating_add),
+            lag: median(reports, |report| report.lag)?,
+            buckets: ids.into_iter().filter_map(counters).collect(),
+        })
+    }
+
+    pub(super) fn into_proto(self, (pool, set): SetId) -> pb::SetUsage {
+        let buckets = self.buckets.into_iter();
+        pb::SetUsage {
+            pool: pool.into(),
+            set: set.into(),
+            drives: self.drives,
+            lag_ns: u64::try_from(self.lag.as_nanos()).unwrap_or(u64::MAX),
+            buckets: buckets.map(|(id, it)| (id, to_totals(it))).collect(),
+        }
+    }
+
+    pub(super) fn from_proto(usage: &pb::SetUsage) -> Self {
+        let buckets = usage.buckets.iter();
+        Self {
+            drives: usage.drives,
+            lag: Duration::from_nanos(usage.lag_ns),
+            buckets: buckets.map(|(id, it)| (*id, to_counters(it))).collect(),
+        }
+    }
+}
+
+/// Returns the median of `value`, weighted by drives. A tie gives the higher value.
+fn median<T: Ord>(reports: &[SetUsage], value: impl Fn(&SetUsage) -> T) -> Option<T> {
+    let weighted = reports.iter().map(|it| (value(it), u64::from(it.drives)));
+    let mut weighted: Vec<_> = weighted.collect();
+    weighted.sort_unstable();
+    let (total, mut seen) = (weighted.iter().map(|it| it.1).sum::<u64>(), 0);
+    weighted.into_iter().find_map(|(value, drives)| {
+        seen += drives;
+        (2 * seen > total).then_some(value)
+    })
+}
+
+fn to_totals(counters: UsageCounters) -> BucketTotals {
+    BucketTotals {
+        objects: counters.objects,
+        versions: counters.versions,
+        delete_markers: counters.delete_markers,
+        bytes: counters.bytes,
+        size_counts: counters.distribution.sizes.into(),
+        version_counts: counters.distribution.versions.into(),
+        part_bytes: counters.part_bytes,
+        uploads: counters.uploads,
+        overhead_bytes: counters.overhead_bytes,
+        charged_objects: counters.charged_objects,
+        parity_counts: counters.parities.into(),
+    }
+}
+
+pub(super) fn to_counters(totals: &BucketTotals) -> UsageCounters {
+    UsageCounters {
+        objects: totals.objects,
+        versions: totals.versions,
+        delete_markers: totals.delete_markers,
+        bytes: totals.bytes,
+        distribution: ObjectDistribution {
+            sizes: totals.size_counts[..].try_into().unwrap_or_default(),
+            versions: totals.version_counts[..].try_into().unwrap_or_default(),
+        },
+        part_bytes: totals.part_bytes,
+        uploads: totals.uploads,
+        overhead_bytes: totals.overhead_bytes,
+        charged_objects: totals.charged_objects,
+        parities: totals.parity_counts[..].try_into().unwrap_or_default(),
+    }
+}
+
+/// Returns the drive if it is local and counts toward the read quorum.
+fn local_voter(handle: &Arc<DriveHandle>) -> Option<Arc<LocalDrive>> {
+    let drive = handle.local()?;
+    let votes = !matches!(drive.status(), Status::Rebuilding | Status::Offline(_));
+    votes.then_some(drive)
+}
+
+/// Reports the usage of each erasure set that has drives on this node. Drives that fail to respond
+/// or await a full count are left out.
+pub fn report_drive_usage(
+    topology: &Topology,
+    request: DriveUsageRequest,
+) -> BoxFuture<'_, DriveUsageResponse> {
+    Box::pin(async move {
+        let mut version = DefaultHasher::new();
+        for handle in topology.local_handles() {
+            (local_voter(handle).map(|drive| drive.usage_version())).hash(&mut version);
+        }
+        let buckets = request.first_bucket..request.end_bucket;
+        let sets = topology.sets.iter().filter(|_| !buckets.is_empty());
+        let sets = sets.map(|set| {
+            let voters = set.drives.iter().filter_map(local_voter);
+            let reads = join_all(voters.map(|drive| drive.usage(buckets.clone())));
+            async move {
+                let usages = reads.await.into_iter().flatten().flatten();
+                let reports: Vec<_> = usages.map(SetUsage::from_drive).collect();
+                Some(SetUsage::merge(&reports)?.into_proto(set.id))
+            }
+        });
+        let sets: Vec<_> = sets.collect();
+        DriveUsageResponse {
+            version: version.finish(),
+            sets: join_all(sets).await.into_iter().flatten().collect(),
+        }
+    })
+}
+
+/// Runs a full count on each local drive that needs one, one at a time. Never returns.
+pub fn run_full_counts(topology: Arc<Topology>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut handles: Vec<_> = topology.local_handles().cloned().collect();
+        // Usage is available as soon as one drive of each set is counted.
+        handles.sort_by_key(|handle| handle.identity().drive_index);
+        loop {
+            for handle in &handles {
+                full_count(handle).await;
+            }
+            sleep(FULL_COUNT_POLL_INTERVAL).await;
+        }
+    })
+}
+
+async fn full_count(handle: &DriveHandle) {
+    while let Some(step) = handle.local().map(|drive| drive.advance_usage_full_count()) {
+        let started = Instant::now();
+        match step.await {
+            // Limit the duty cycle to 50%, to leave capacity for clients.
+            Ok(true) => sleep(started.elapsed()).await,
+            Ok(false) | Err(Error::Offline(_) | Error::Timeout) => return,
+            Err(error) => {
+                let path = handle.path().display();
+                return tracing::warn!(%path, %error, "failed to count bucket usage; will retry");
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Enforces drive admissions: fences new drives, and excludes replaced ones that still run.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cluster_state::{ClusterState, State};
+use drive::Drive;
+use rpc::{Admission, Peers, RpcServer};
+use store::Store;
+use types::{DriveId, Epoch};
+
+use crate::cluster::handle::StatusPublisher;
+use crate::drives::discovery::Topology;
+use crate::drives::drive_handle::DriveHandle;
+
+/// Offline reason for a healthy local drive that has been replaced.
+const REPLACED_REASON: &str =
+    "another drive was admitted to this position; two machines may be running as this node";
+
+/// Fences newly admitted drives against in-flight requests from before their admission. A drive
+/// that cannot be fenced is taken offline.
+pub(crate) async fn fence_admitted(
+    store: &Store,
+    cluster_state: &ClusterState,
+    admitted: &[Arc<DriveHandle>],
+) {
+    for handle in admitted {
+        let identity = handle.identity();
+        let membership = cluster_state
+            .view()
+            .membership_epoch(identity.pool, identity.set);
+        if let Err(error) = store.fence_admitted_drive(&**handle, membership).await {
+            handle.mark_offline(&error.to_string());
+        }
+    }
+}
+
+/// Applies the current drive assignments, and returns a future that applies later changes.
+pub(crate) fn follow(
+    publisher: &StatusPublisher,
+    host: &Arc<RpcServer>,
+    peers: &Arc<Peers>,
+) -> impl Future<Output = ()> + use<> {
+    let (topology, cluster_state) = (
+        Arc::clone(&publisher.topology),
+        Arc::clone(&publisher.cluster_state),
+    );
+    let (host, peers) = (Arc::clone(host), Arc::clone(peers));
+    let mut changes = cluster_state.watch_applied();
+    apply(&topology, &cluster_state, &host, &peers);
+    async move {
+        while changes.changed().await.is_ok() {
+            apply(&topology, &cluster_state, &host, &peers);
+        }
+    }
+}
+
+/// Closes replaced local drives before publishing the new membership epoch, because peers accept
+/// this node's requests again once it has that epoch.
+fn apply(topology: &Topology, cluster_state: &ClusterState, host: &RpcServer, peers: &Peers) {
+    // List the drives before reading the state. A drive is attached after its admission, so a new
+    // one cannot be mistaken for a replaced one.
+    let open = topology
+        .local_handles()
+        .filter(|handle| handle.local().is_some());
+    let open: Vec<_> = open.map(|handle| (handle, handle.identity())).collect();
+    let assignments = admissions(&cluster_state.view());
+    for (handle, pos) in open {
+        let admitted = assignments.get(&(pos.pool, pos.set, pos.drive_index));
+        if admitted.is_some_and(|admitted| admitted.excludes(pos.drive)) {
+            handle.mark_offline(REPLACED_REASON);
+        }
+    }
+    host.admissions().set(assignments.clone());
+    peers.admissions().set(assignments);
+}
+
+fn admissions(state: &State) -> BTreeMap<(u16, u16, u8), Admission> {
+    // A state restored from a backup may lack admissions, but must still rank as newer.
+    let generation_start = Epoch::new(state.generation, 0);
+    let admission = |(pos, assignment): (&(u16, u16, u8), &cluster_state::DriveAssignment)| {
+        let admission = Admission {
+            drive: DriveId::parse(&assignment.drive).ok(),
+            membership_epoch: state.membership_epoch(pos.0, pos.1).max(generation_start),
+        };
+        (*pos, admission)
+    };
+    state.assignments.iter().map(admission).collect()
+}

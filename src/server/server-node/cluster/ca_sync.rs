@@ -1,0 +1,162 @@
+//! Fetches the node CA after a missed rotation, and exchanges certificates during a rotation.
+//!
+//! Nodes with different CAs cannot connect, so the CA travels through the join exchange. The caller
+//! proves the current root credential, and needs the cluster secret to decrypt the response.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{CaPhase, CaVersion};
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+use proto::Message;
+use proto::bootstrap::NodeCaResponse;
+use rpc::{JOIN_ALPN, JoinError, Peers, Probe};
+use tokio::time::{Instant, sleep};
+use types::NodeId;
+
+use crate::cluster::join_log::{JoinCaller, JoinLog};
+use crate::cluster::messages::BootstrapRequest;
+use crate::cluster::node_ca::CaManager;
+use crate::cluster::{PeerAcceptor, ResolvedConfig};
+
+/// How long unresponsive peers may delay a start.
+const STARTUP_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
+const FETCH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// Returns the encoded response to [`BootstrapRequest::GetNodeCa`] for an authenticated caller.
+pub(crate) fn export_ca(
+    known: CaVersion,
+    ca: Option<&CaManager>,
+    caller: &JoinCaller,
+    log: &JoinLog,
+) -> Vec<u8> {
+    let record = ca.and_then(|ca| ca.export(known));
+    if record.is_some() {
+        log.record_ca_release(caller);
+    }
+    let record = record.unwrap_or_default().into();
+    NodeCaResponse { record }.encode_to_vec()
+}
+
+/// Keeps this node's CA compatible with that of its peers.
+pub(crate) struct CaSync {
+    acceptor: Arc<PeerAcceptor>,
+    node_config: Arc<ResolvedConfig>,
+    ca: Arc<CaManager>,
+    last_warning: Option<Instant>,
+}
+
+impl CaSync {
+    pub(crate) fn new(
+        acceptor: &Arc<PeerAcceptor>,
+        node_config: &Arc<ResolvedConfig>,
+        ca: &Arc<CaManager>,
+    ) -> Self {
+        Self {
+            acceptor: Arc::clone(acceptor),
+            node_config: Arc::clone(node_config),
+            ca: Arc::clone(ca),
+            last_warning: None,
+        }
+    }
+
+    /// Fetches a newer CA, if a peer has one, before this node accepts any node connection.
+    pub(crate) async fn check_at_startup(&mut self) {
+        let mut probes = self.probe(|_| true, STARTUP_PROBE_TIMEOUT);
+        let (mut agreeing, mut mismatched) = (1, Vec::new());
+        while 2 * agreeing <= self.node_config.nodes.len() {
+            match probes.next().await {
+                Some((_, Probe::Current | Probe::Previous)) => agreeing += 1,
+                Some((node, Probe::OtherCa)) => mismatched.push(node),
+                Some((_, Probe::Unreachable)) => {}
+                None => break,
+            }
+        }
+        self.fetch(&mismatched).await;
+    }
+
+    /// Probes the peers without a connection, and all peers while certificates are reissued.
+    pub(crate) async fn run(mut self, peers: Arc<Peers>) {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            let version = self.ca.version();
+            let is_reissuing = version.phase() == CaPhase::Reissuing;
+            let probes = self.probe(
+                |node| is_reissuing || !peers.is_reachable(node),
+                PROBE_TIMEOUT,
+            );
+            let mut results: Vec<_> = probes.collect().await;
+            results.retain(|(_, result)| *result != Probe::Current);
+            if !results.iter().any(|(node, _)| peers.is_reachable(*node)) {
+                self.ca.confirm(version);
+            }
+            results.retain(|(_, result)| *result == Probe::OtherCa);
+            let mismatched: Vec<NodeId> = results.into_iter().map(|(node, _)| node).collect();
+            if !mismatched.is_empty() && !self.fetch(&mismatched).await && !is_reissuing {
+                sleep(FETCH_RETRY_INTERVAL).await;
+            }
+        }
+    }
+
+    fn probe(
+        &self,
+        is_wanted: impl Fn(NodeId) -> bool,
+        time_limit: Duration,
+    ) -> FuturesUnordered<BoxFuture<'static, (NodeId, Probe)>> {
+        let probes = FuturesUnordered::new();
+        for (&node, address) in &self.node_config.nodes {
+            if node != self.node_config.node_id && is_wanted(node) {
+                let (credentials, address) = (self.ca.credentials().clone(), address.clone());
+                let probe =
+                    async move { (node, credentials.probe(node, &address, time_limit).await) };
+                probes.push(probe.boxed());
+            }
+        }
+        probes
+    }
+
+    /// Asks `nodes` in turn. Returns whether one of them supplied a newer CA.
+    async fn fetch(&mut self, nodes: &[NodeId]) -> bool {
+        if nodes.is_empty() {
+            return false;
+        }
+        let request = BootstrapRequest::GetNodeCa(self.ca.version()).encode();
+        let keys = self.acceptor.root_keys().await;
+        for address in nodes
+            .iter()
+            .filter_map(|node| self.node_config.nodes.get(node))
+        {
+            let response =
+                rpc::join::call(JOIN_ALPN, address, &keys, &request, FETCH_TIMEOUT).await;
+            let decode = |bytes: Vec<u8>| NodeCaResponse::decode(&bytes[..]).unwrap_or_default();
+            let remedy = match response.map(|bytes| decode(bytes).record) {
+                Ok(record) if record.is_empty() => continue,
+                Ok(record) if self.ca.import(&record, address) => return true,
+                Ok(_) => {
+                    "the peer's CA does not descend from this node's; check the mounts, or replace the outdated node"
+                }
+                Err(JoinError::WrongKey) => {
+                    "if this node missed a rotation, restart it with the current root credential; if it was also restored or recovered, that discards the changes that its peers have accepted since"
+                }
+                Err(error) => {
+                    tracing::debug!(address, %error, "failed to fetch the node CA");
+                    continue;
+                }
+            };
+            if self
+                .last_warning
+                .is_none_or(|at| at.elapsed() > WARNING_INTERVAL)
+            {
+                self.last_warning = Some(Instant::now());
+                tracing::warn!(address, remedy, "cannot fetch the node CA from a peer");
+            }
+        }
+        false
+    }
+}

@@ -1,0 +1,238 @@
+//! A running node's cluster tasks: status gossip and graceful departure.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use cluster_state::{ClusterState, FormatLevel};
+use drive::Drive;
+use futures_util::future::BoxFuture;
+use membership::{Membership, NodeHealStatus, NodeStatus};
+use placement::LeaseholderId;
+use rpc::{Peers, RpcServer};
+use server_http::client_load::ClientLoad;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, interval, sleep, timeout};
+
+use crate::cluster::ResolvedConfig;
+use crate::cluster::expansion::{PoolFingerprints, pool_fingerprints};
+use crate::cluster::node_ca::CaManager;
+use crate::drives::discovery::Topology;
+use crate::drives::status::drive_report;
+
+/// Interval for publishing this node's status.
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a stopping node waits for peers to take over its leases.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time allowed for a change of drive status to reach all peers.
+const PROPAGATION_DELAY: Duration = Duration::from_millis(700);
+
+/// The part of a node's gossiped status that is known only after startup.
+pub trait ServingStatus: Send + Sync {
+    /// Returns the heal status of the keys in this node's slots.
+    fn heal_status(&self) -> NodeHealStatus;
+
+    /// Returns the failures of this node's self-check.
+    fn faults(&self) -> Vec<String>;
+
+    /// See [`NodeStatus::missing_shards`].
+    fn missing_shards(&self) -> Vec<((u16, u16), usize)>;
+
+    /// Returns the earliest certificate expiry, in seconds since the Unix epoch.
+    fn certificate_expiry_s(&self) -> Option<u64>;
+}
+
+/// Publishes this node's status through gossip.
+pub struct StatusPublisher {
+    /// The configuration, with permanent node and pool numbers.
+    pub node_config: Arc<ResolvedConfig>,
+    /// Fingerprints of the configured pools.
+    pub(crate) pools: PoolFingerprints,
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) cluster_state: Arc<ClusterState>,
+    /// The gossip view of all nodes.
+    pub members: Arc<Membership>,
+    pub(crate) node_ca: Arc<CaManager>,
+    /// The running node. Set at the end of startup.
+    pub node: OnceLock<Weak<dyn ServingStatus>>,
+    /// Client activity. Set once the node accepts requests.
+    pub load: OnceLock<Arc<ClientLoad>>,
+    is_serving: AtomicBool,
+    started: Instant,
+}
+
+impl StatusPublisher {
+    /// Creates a publisher for a node that is not serving yet.
+    pub(crate) fn new(
+        node_config: &Arc<ResolvedConfig>,
+        topology: &Arc<Topology>,
+        cluster_state: &Arc<ClusterState>,
+        members: &Arc<Membership>,
+        node_ca: &Arc<CaManager>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            node_config: Arc::clone(node_config),
+            pools: pool_fingerprints(topology, &node_config.nodes),
+            topology: Arc::clone(topology),
+            cluster_state: Arc::clone(cluster_state),
+            members: Arc::clone(members),
+            node_ca: Arc::clone(node_ca),
+            node: OnceLock::new(),
+            load: OnceLock::new(),
+            is_serving: AtomicBool::new(false),
+            started: Instant::now(),
+        })
+    }
+
+    /// Publishes whether this node is serving and may hold leases.
+    pub(crate) fn set_serving(&self, is_serving: bool) {
+        self.is_serving.store(is_serving, Ordering::Relaxed);
+        self.publish();
+    }
+
+    pub(crate) fn publish(&self) {
+        let address = self.node_config.nodes.get(&self.node_config.node_id);
+        let live = self.members.live_members();
+        let node = self.node.get().and_then(Weak::upgrade);
+        let not_scanned = NodeHealStatus {
+            degraded: true,
+            ..NodeHealStatus::default()
+        };
+        self.members.publish(&NodeStatus {
+            format_levels: Some(FormatLevel::INITIAL.0..=FormatLevel::NEWEST.0),
+            version: release::VERSION.to_owned(),
+            address: address.cloned().unwrap_or_default(),
+            ready: self.is_serving.load(Ordering::Relaxed) && !self.cluster_state.is_isolated(),
+            lacks_drives: self.cluster_state.lacks_drives(),
+            idle: self.load.get().is_none_or(|load| load.is_idle()),
+            uptime_s: self.started.elapsed().as_secs(),
+            live_nodes: live.map(|member| member.node.as_u64()).collect(),
+            applied_index: *self.cluster_state.watch_applied().borrow(),
+            staleness_s: self.cluster_state.staleness().as_secs(),
+            faults: node.as_ref().map(|node| node.faults()).unwrap_or_default(),
+            missing_shards: node
+                .as_ref()
+                .map(|node| node.missing_shards())
+                .unwrap_or_default(),
+            pools: self.pools.clone(),
+            drives: self
+                .topology
+                .local_handles()
+                .map(|handle| drive_report(handle))
+                .collect(),
+            certificate_expiry: node.as_ref().and_then(|node| node.certificate_expiry_s()),
+            node_ca: self.node_ca.applied_version().0,
+            heal: node.map_or(not_scanned, |node| node.heal_status()),
+        });
+    }
+
+    /// Publishes periodically, and logs remote drive failures. Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let mut ticks = interval(PUBLISH_INTERVAL);
+        let mut offline = BTreeSet::new();
+        loop {
+            ticks.tick().await;
+            self.publish();
+            let current = self.offline_remote_drives();
+            for (peer, position, reason) in current.difference(&offline) {
+                let handle = self.topology.handles().find(|handle| {
+                    let identity = handle.identity();
+                    (identity.pool, identity.set, identity.drive_index) == *position
+                });
+                let path = handle.and_then(|handle| handle.path().to_str());
+                tracing::warn!(peer, path, reason, "remote drive is offline");
+            }
+            offline = current;
+        }
+    }
+
+    /// Returns the peer's address, position and reason of each drive that a serving peer reports as
+    /// offline.
+    fn offline_remote_drives(&self) -> BTreeSet<(String, (u16, u16, u8), String)> {
+        let mut offline = BTreeSet::new();
+        let peers = self
+            .members
+            .live_members()
+            .filter(|it| it.node != self.topology.node_id);
+        for member in peers.filter(|it| it.status.ready) {
+            let (peer, drives) = (member.status.address, member.status.drives.into_iter());
+            let drives = drives.filter(|drive| !drive.offline_reason.is_empty());
+            offline.extend(
+                drives.map(|it| (peer.clone(), (it.pool, it.set, it.index), it.offline_reason)),
+            );
+        }
+        offline
+    }
+}
+
+/// Owns the RPC endpoints and background tasks of a running cluster node.
+pub struct ClusterHandle {
+    /// Publishes this node's status.
+    pub publisher: Arc<StatusPublisher>,
+    /// Serves RPCs from other nodes.
+    pub host: Arc<RpcServer>,
+    /// Sends RPCs to other nodes.
+    pub peers: Arc<Peers>,
+    /// This process's identity as a leaseholder.
+    pub process: LeaseholderId,
+    pub(crate) tasks: JoinSet<()>,
+}
+
+impl ClusterHandle {
+    /// Waits for peers to take over this node's leases before it stops.
+    pub fn hand_over_leases(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.publisher.set_serving(false);
+            let cluster_state = &self.publisher.cluster_state;
+            let (node, start) = (self.process.0.as_u64(), self.process.1.as_u64());
+            let handed_over = async {
+                let mut changes = cluster_state.watch_applied();
+                let is_local =
+                    |lease: &cluster_state::Lease| (lease.node, lease.incarnation) == (node, start);
+                while cluster_state.view().leases.iter().any(is_local)
+                    && changes.changed().await.is_ok()
+                {}
+            };
+            if timeout(HANDOVER_TIMEOUT, handed_over).await.is_err() {
+                tracing::warn!(
+                    "timed out handing over leases; they will be reassigned after this node stops"
+                );
+            }
+        })
+    }
+
+    /// Makes peers stop relying on this node's drives for new writes. Reads continue.
+    pub fn stop_remote_writes(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.host.advertise_read_only();
+            sleep(PROPAGATION_DELAY).await;
+        })
+    }
+
+    /// Withdraws the drives from the peers, and waits up to `upload_timeout` for uploads that are
+    /// still staging shards on them.
+    pub fn withdraw_drives(&self, upload_timeout: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.host.withdraw_drives();
+            sleep(PROPAGATION_DELAY).await;
+            if timeout(upload_timeout, self.host.wait_staging_finished())
+                .await
+                .is_err()
+            {
+                tracing::warn!(
+                    "timed out waiting for uploads through other nodes; they continue if they \
+                     still have a write quorum"
+                );
+            }
+        })
+    }
+
+    /// Stops the background tasks and gossip.
+    pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.tasks.shutdown().await;
+            self.publisher.members.stop().await;
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! Registers the drives of a new deployment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use cluster_state::{ClusterState, Command, CommandError, PositionedDrive, ProposeError};
+use drive::{Drive, RebuildState};
+use futures_util::TryFutureExt;
+use membership::{Membership, NodeDriveStatus};
+use tokio::time::{Instant, sleep};
+use types::NodeId;
+
+use crate::cluster::resolved_config::format_addresses;
+use crate::cluster::startup::WaitLogTimer;
+use crate::drives::discovery::Topology;
+use crate::drives::pool_capacity::initial_slot_owners;
+use crate::drives::state_init::{StateInitError, rebuilding_drives};
+use crate::drives::status::counts_toward_quorum;
+
+/// How long a new deployment waits for all of its drives. Late ones are admitted afterwards.
+const LATE_DRIVE_TIMEOUT: Duration = Duration::from_secs(8);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Waits until the deployment is recorded in the cluster state. The leader proposes the drive list.
+///
+/// No data exists yet, so all present drives count toward quorum without a rebuild.
+pub(crate) async fn initialize_deployment(
+    cluster_state: &ClusterState,
+    members: &Membership,
+    topology: &Topology,
+    nodes: &BTreeMap<NodeId, String>,
+    publish: impl Fn(),
+) -> Result<(), StateInitError> {
+    if !cluster_state.view().deployment.is_empty() {
+        return Ok(());
+    }
+    for drive in rebuilding_drives(topology) {
+        drive.set_rebuild_state(RebuildState::InSync).await?;
+    }
+    publish();
+    let (started, mut log_timer) = (Instant::now(), WaitLogTimer::new());
+    while cluster_state.view().deployment.is_empty() {
+        let reports: Vec<NodeDriveStatus> = members
+            .live_members()
+            .flat_map(|member| member.status.drives)
+            .collect();
+        let drives = quorum_drives(reports.iter());
+        let is_ready = drives.len() == topology.handles().count()
+            || started.elapsed() > LATE_DRIVE_TIMEOUT
+                && has_majority_in_every_set(topology, &drives);
+        if cluster_state.is_leader() && is_ready {
+            let command = Command::Bootstrap {
+                deployment: topology.deployment.to_string(),
+                drives: drives.clone(),
+                slot_owners: initial_slot_owners(topology, &reports),
+            };
+            let leveled = cluster_state.set_initial_format_level(&members.format_levels());
+            match leveled.and_then(|_| cluster_state.propose(command)).await {
+                Ok(_) | Err(ProposeError::Rejected(CommandError::AlreadyBootstrapped)) => {}
+                Err(error) => {
+                    tracing::warn!(%error, "failed to initialize the deployment; will retry")
+                }
+            }
+        }
+        if log_timer.is_due() {
+            let waiting_for =
+                format_addresses(nodes, |node| has_missing_drives(topology, &drives, *node));
+            tracing::info!(waiting_for, "waiting for the drives of more nodes");
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Returns whether any drive of `node` is missing from `drives`.
+fn has_missing_drives(topology: &Topology, drives: &[PositionedDrive], node: NodeId) -> bool {
+    let handles = topology.handles().filter(|handle| handle.node() == node);
+    let mut positions = handles.map(|handle| handle.identity());
+    positions.any(|pos| {
+        let is_present = |drive: &PositionedDrive| {
+            (drive.pool, drive.set, drive.index) == (pos.pool, pos.set, pos.drive_index)
+        };
+        !drives.iter().any(is_present)
+    })
+}
+
+/// Returns the reported drives that count toward quorum, sorted and deduplicated.
+pub(crate) fn quorum_drives<'a>(
+    reports: impl Iterator<Item = &'a NodeDriveStatus>,
+) -> Vec<PositionedDrive> {
+    let drives: BTreeSet<PositionedDrive> = reports
+        .filter(|report| counts_toward_quorum(report))
+        .map(|report| PositionedDrive {
+            pool: report.pool,
+            set: report.set,
+            index: report.index,
+            drive: report.drive.clone(),
+        })
+        .collect();
+    drives.into_iter().collect()
+}
+
+/// Returns whether `drives` includes more than half of every set.
+fn has_majority_in_every_set(topology: &Topology, drives: &[PositionedDrive]) -> bool {
+    topology.sets.iter().all(|set| {
+        let present = drives
+            .iter()
+            .filter(|drive| (drive.pool, drive.set) == set.id);
+        2 * present.count() > set.drives.len()
+    })
+}

@@ -1,0 +1,272 @@
+//! Applies and stores the CA of the node certificates (decision 0045).
+//!
+//! A node needs the CA before it can reach the cluster state, so each of its drives holds a copy.
+//! Of the copies, the cluster state and what a peer returns, the newest one counts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cluster_state::{CaPhase, CaVersion, ClusterState, KeyMaterial, NodeCa, StateCipher};
+use drive::{Drive, MetaWrite};
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rpc::{CertificateAuthority, Credentials};
+use tokio::time::timeout;
+use types::DriveId;
+
+use crate::drives::discovery::Topology;
+use crate::drives::drive_handle::{DriveHandle, is_online};
+
+/// The name of the copy in a drive's metadata store.
+const RECORD_NAME: &[u8] = b"node-ca";
+const DRIVE_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Holds the newest CA that this node knows, and the TLS credentials that follow from it.
+pub struct CaManager {
+    topology: Arc<Topology>,
+    cipher: StateCipher,
+    credentials: Credentials,
+    /// The version that was on the drives at startup.
+    pub loaded: CaVersion,
+    state: Mutex<CaState>,
+}
+
+struct CaState {
+    current: NodeCa,
+    /// The last version that was written to at least one drive.
+    stored: CaVersion,
+    /// The last version for which a failed write was logged as a warning.
+    warned: CaVersion,
+    /// The last version under which every reachable peer showed a certificate of the newest CA.
+    confirmed: CaVersion,
+}
+
+/// Returns the CA that signs this node's certificate, and the trusted CAs.
+fn authorities(
+    topology: &Topology,
+    ca: &NodeCa,
+) -> Result<(CertificateAuthority, Vec<CertificateAuthority>), rpc::Error> {
+    let initial = topology.secret.node_seed(topology.deployment);
+    let build = |seed: Option<&KeyMaterial>| {
+        CertificateAuthority::new(seed.map_or(&*initial, KeyMaterial::expose))
+    };
+    let trusted = ca.trusted_seeds().map(build).collect::<Result<_, _>>()?;
+    Ok((build(ca.issuer())?, trusted))
+}
+
+fn decrypt(cipher: &StateCipher, record: &[u8]) -> Option<NodeCa> {
+    serde_json::from_slice(&cipher.decrypt(RECORD_NAME, record)?.1).ok()
+}
+
+/// Returns a drive's copy, the initial CA if it has none, or `None` if it cannot be read.
+async fn read_copy(handle: &DriveHandle, cipher: &StateCipher) -> Option<NodeCa> {
+    let error = match timeout(DRIVE_TIMEOUT, handle.meta_scan(RECORD_NAME.into())).await {
+        Ok(Ok(records)) => {
+            let Some((_, record)) = records.first() else {
+                return Some(NodeCa::default());
+            };
+            match decrypt(cipher, record) {
+                Some(ca) => return Some(ca),
+                None => "the record is damaged".to_owned(),
+            }
+        }
+        Ok(Err(error)) => error.to_string(),
+        Err(error) => error.to_string(),
+    };
+    // An offline drive has been reported already.
+    if is_online(handle) {
+        tracing::warn!(drive = %handle.path().display(), error, "failed to read the node CA");
+    }
+    None
+}
+
+impl CaManager {
+    /// Reads the newest copy from this node's drives. Without one, uses the initial CA.
+    pub(crate) async fn load(topology: &Arc<Topology>) -> Result<Arc<Self>, rpc::Error> {
+        let cipher = StateCipher::new(&topology.secret);
+        let reads: Vec<_> = topology
+            .local_handles()
+            .map(|handle| read_copy(handle, &cipher))
+            .collect();
+        let copies: Vec<NodeCa> = join_all(reads).await.into_iter().flatten().collect();
+        if copies.is_empty() {
+            tracing::warn!(
+                "no drive could be read for the node CA; using generation 0 until a peer or the cluster state supplies a newer one"
+            );
+        }
+        let newest = copies.into_iter().max_by_key(NodeCa::version);
+        let current = newest.unwrap_or_default();
+        let (issuer, trusted) = authorities(topology, &current)?;
+        Ok(Arc::new(Self {
+            topology: Arc::clone(topology),
+            cipher,
+            credentials: Credentials::new(topology.node_id, &issuer, &trusted)?,
+            loaded: current.version(),
+            state: Mutex::new(CaState {
+                stored: current.version(),
+                warned: CaVersion::default(),
+                confirmed: CaVersion::default(),
+                current,
+            }),
+        }))
+    }
+
+    /// Returns the TLS credentials, which follow every change of the CA.
+    pub(crate) fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
+    /// Returns the newest CA that this node knows.
+    pub fn current(&self) -> NodeCa {
+        self.state.lock().current.clone()
+    }
+
+    /// Returns the version of [`Self::current`], which may not be stored yet.
+    pub fn version(&self) -> CaVersion {
+        self.state.lock().current.version()
+    }
+
+    /// Returns the last version after which the next phase can start without disrupting this node.
+    pub fn applied_version(&self) -> CaVersion {
+        let state = self.state.lock();
+        let awaits_peers = state.stored.phase() == CaPhase::Reissuing
+            && state.confirmed < state.stored
+            && !self.topology.is_single_node();
+        CaVersion(state.stored.0 - u64::from(awaits_peers))
+    }
+
+    /// Records that every reachable peer has exchanged certificates with this node under `version`.
+    pub(crate) fn confirm(&self, version: CaVersion) {
+        self.state.lock().confirmed = version;
+    }
+
+    /// Switches to `ca` unless that is older than the current one.
+    fn adopt(&self, ca: &NodeCa, source: &str) {
+        let mut state = self.state.lock();
+        if ca.version() < state.current.version() || *ca == state.current {
+            return;
+        }
+        let applied = authorities(&self.topology, ca)
+            .and_then(|(issuer, trusted)| self.credentials.set_authorities(&issuer, &trusted));
+        if let Err(error) = applied {
+            return tracing::error!(%error, "failed to apply the new node CA");
+        }
+        state.current.clone_from(ca);
+        let (generation, phase) = (ca.version().generation(), ca.version().phase().as_str());
+        tracing::warn!(generation, phase, source, "node CA changed");
+    }
+
+    /// Returns the current CA, encrypted with the cluster secret, if it is newer than `known`.
+    pub(crate) fn export(&self, known: CaVersion) -> Option<Vec<u8>> {
+        self.encrypt(&Some(self.current()).filter(|ca| ca.version() > known)?)
+    }
+
+    /// Adopts what [`CaManager::export`] returned on `peer`. Returns whether it was valid and
+    /// newer.
+    pub(crate) fn import(&self, record: &[u8], peer: &str) -> bool {
+        decrypt(&self.cipher, record).is_some_and(|ca| self.adopt_successor(&ca, peer))
+    }
+
+    /// Adopts a peer's CA if it is newer than the current one and descends from it. Returns whether
+    /// it did.
+    pub(crate) fn adopt_successor(&self, ca: &NodeCa, source: &str) -> bool {
+        let is_successor = ca.is_successor_of(&self.current());
+        if is_successor {
+            self.adopt(ca, source);
+        }
+        is_successor
+    }
+
+    fn encrypt(&self, ca: &NodeCa) -> Option<Vec<u8>> {
+        let plain = serde_json::to_vec(ca).ok()?;
+        self.cipher
+            .encrypt(RECORD_NAME, ca.version().0, &plain)
+            .ok()
+    }
+
+    /// Applies the CA of the cluster state, and keeps a copy on every drive, including drives that
+    /// come online later. Runs forever.
+    pub(crate) async fn follow(self: Arc<Self>, cluster_state: Arc<ClusterState>) {
+        let (mut changes, mut copies) = (cluster_state.watch_applied(), BTreeMap::new());
+        loop {
+            self.adopt(&cluster_state.view().node_ca, "cluster state");
+            self.store(&mut copies).await;
+            if let Ok(Err(_)) = timeout(POLL_INTERVAL, changes.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// Writes the current CA to the online drives for which `copies` has another one or none.
+    async fn store(&self, copies: &mut BTreeMap<DriveId, NodeCa>) {
+        let ca = self.current();
+        if ca.is_initial() {
+            return;
+        }
+        let mut writes = Vec::new();
+        for handle in self
+            .topology
+            .local_handles()
+            .filter(|handle| is_online(handle))
+        {
+            let drive = handle.identity().drive;
+            if copies.get(&drive) != Some(&ca)
+                && let Some(record) = self.encrypt(&ca)
+            {
+                let write = handle.meta_write(vec![MetaWrite {
+                    key: Bytes::from_static(RECORD_NAME),
+                    value: Some(record.into()),
+                }]);
+                let path = handle.endpoint();
+                writes.push(async move { (drive, path, timeout(DRIVE_TIMEOUT, write).await) });
+            }
+        }
+        let mut last_failure = None;
+        for (drive, path, result) in join_all(writes).await {
+            match result {
+                Ok(Ok(())) => drop(copies.insert(drive, ca.clone())),
+                failure => last_failure = Some(format!("drive {path}: {failure:?}")),
+            }
+        }
+        let is_stored = copies.values().any(|copy| *copy == ca);
+        let mut state = self.state.lock();
+        if is_stored {
+            state.stored = ca.version();
+        }
+        if (!is_stored || last_failure.is_some()) && state.warned < ca.version() {
+            state.warned = ca.version();
+            let error = last_failure.as_deref().unwrap_or("no drive is online");
+            tracing::warn!(
+                error,
+                stored_on_another_drive = is_stored,
+                "failed to store the node CA; retrying"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::drives::fixture::TestNode;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn version_is_not_applied_until_a_drive_has_stored_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = TestNode::start(dir.path()).await;
+        let manager = CaManager::load(&node.topology).await.unwrap();
+        let first = NodeCa::default().start_rotation(KeyMaterial::generate().unwrap());
+        let (first, mut copies) = (first.unwrap(), BTreeMap::new());
+        assert!(manager.adopt_successor(&first, "test"));
+        manager.store(&mut copies).await;
+        assert_eq!(manager.applied_version(), first.version());
+
+        node.stop().await;
+        assert!(manager.adopt_successor(&first.next_phase().unwrap(), "test"));
+        manager.store(&mut copies).await;
+        assert_eq!(manager.applied_version(), first.version());
+    }
+}

@@ -1,0 +1,283 @@
+//! Accepts join handshakes and RPC connections from other nodes.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use admission::Connection;
+use cluster_state::Credential;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rpc::{JOIN_ALPN, JoinError, JoinKey, MismatchLogger, NODE_ALPN, Peers, RpcServer};
+use rustls::ServerConfig;
+use server_http::listen::{AlpnHandler, ConnectionFuture};
+use server_telemetry::request_log::{AuthFailures, RequestSinks, peer_address};
+use tokio_rustls::server::TlsStream;
+use types::{NodeId, StartId};
+
+use crate::cluster::bootstrapper::Bootstrapper;
+use crate::cluster::ca_sync::export_ca;
+use crate::cluster::join_log::{JoinCaller, JoinLog};
+use crate::cluster::layout::Layout;
+use crate::cluster::messages::{BootstrapDecision, BootstrapRequest, JoinResponse};
+use crate::cluster::node_ca::CaManager;
+use crate::cluster::root_key::RootKey;
+use crate::cluster::{ClusterError, ResolvedConfig};
+use crate::drives::discovery::random;
+
+/// The longest delay of a join handshake after authentication failures. A joining node waits three
+/// seconds.
+const JOIN_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// Writes requests for the cluster secret to the audit log, including those during startup.
+pub fn audit_joins(
+    acceptor: Option<Arc<PeerAcceptor>>,
+    sinks: Arc<RequestSinks>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        if let Some(acceptor) = acceptor {
+            acceptor.join_log.forward_to(&sinks.audit).await;
+        }
+    })
+}
+
+/// Accepts connections from other nodes: join handshakes at first, and RPC once the CA is loaded.
+pub struct PeerAcceptor {
+    /// This node's number in the drive arguments, which may differ from its permanent ID.
+    pub(crate) configured_id: NodeId,
+    pub(crate) start: StartId,
+    join_tls: Arc<ServerConfig>,
+    join_log: Arc<JoinLog>,
+    bootstrapper: OnceLock<Arc<Bootstrapper>>,
+    /// The keys that authenticate joining nodes once the cluster state is open.
+    root: OnceLock<Arc<RootKey>>,
+    /// The configured root credential, until this node has presented it to the cluster.
+    pub(crate) unpresented_root: Mutex<Option<Credential>>,
+    /// Whether this node has reached a Raft majority since it started.
+    has_majority: AtomicBool,
+    /// Whether this process may have missed a change of the root credential. An old credential must
+    /// not yield the cluster secret.
+    root_may_be_stale: AtomicBool,
+    /// Whether this process has learned the current root credential.
+    knows_root: AtomicBool,
+    /// The RPC server and the CA that authenticates its connections.
+    host: OnceLock<(Arc<RpcServer>, Arc<CaManager>)>,
+    mismatches: MismatchLogger,
+    rejected_joins: Arc<MismatchLogger>,
+    auth_failures: Arc<AuthFailures>,
+}
+
+impl PeerAcceptor {
+    /// Creates an acceptor that rejects all connections until it is enabled.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the start ID or the TLS configuration cannot be generated.
+    pub fn new(
+        configured_id: NodeId,
+        auth_failures: Arc<AuthFailures>,
+    ) -> Result<Arc<Self>, ClusterError> {
+        Ok(Arc::new(Self {
+            configured_id,
+            start: StartId::new(u64::from_be_bytes(random()?)),
+            join_tls: rpc::join_server_config(JOIN_ALPN)?,
+            join_log: Arc::new(JoinLog::new()),
+            bootstrapper: OnceLock::new(),
+            root: OnceLock::new(),
+            unpresented_root: Mutex::new(None),
+            has_majority: AtomicBool::new(false),
+            root_may_be_stale: AtomicBool::new(false),
+            knows_root: AtomicBool::new(false),
+            host: OnceLock::new(),
+            mismatches: MismatchLogger::default(),
+            rejected_joins: Arc::default(),
+            auth_failures,
+        }))
+    }
+
+    /// Starts responding to join requests. With `had_cluster_state`, the secret is withheld until
+    /// [`Self::mark_root_current`].
+    pub(crate) fn accept_joins(&self, bootstrapper: Arc<Bootstrapper>, had_cluster_state: bool) {
+        self.root_may_be_stale
+            .store(had_cluster_state, Ordering::Release);
+        // Called once per process.
+        let _ = self.bootstrapper.set(bootstrapper);
+    }
+
+    /// Switches to authenticating joins with the root credential in the cluster state. The
+    /// configured one may be outdated and must then not yield the secret.
+    pub(crate) fn set_root_key(&self, root: RootKey, configured: Option<Credential>) {
+        *self.unpresented_root.lock() = configured;
+        let _ = self.root.set(Arc::new(root));
+    }
+
+    /// Records that the local cluster state has the newest root credential obtainable.
+    pub(crate) fn mark_root_current(&self) {
+        self.knows_root.store(true, Ordering::Release);
+        self.root_may_be_stale.store(false, Ordering::Release);
+    }
+
+    /// Records that the cluster state is current, so the configured credential is not needed.
+    pub(crate) fn mark_majority_reached(&self) {
+        self.has_majority.store(true, Ordering::Release);
+        self.mark_root_current();
+    }
+
+    /// Accepts nodes that have a certificate of the node CA, and connects to them.
+    pub(crate) fn accept_peers(
+        &self,
+        node_config: &ResolvedConfig,
+        ca: &Arc<CaManager>,
+    ) -> (Arc<RpcServer>, Arc<Peers>) {
+        let peers = Peers::new(
+            node_config.node_id,
+            ca.credentials().clone(),
+            node_config.nodes.clone(),
+        );
+        let host = RpcServer::new(node_config.node_id);
+        let _ = self.host.set((Arc::clone(&host), Arc::clone(ca)));
+        (host, peers)
+    }
+
+    /// Returns the keys of the configured root credential and of the one in the cluster state.
+    pub(crate) async fn root_keys(&self) -> Vec<JoinKey> {
+        let mut keys = Vec::from_iter(self.bootstrapper.get().map(|it| it.key().clone()));
+        if let Some(root) = self.root.get() {
+            keys.extend(root.stored_root_key().await);
+        }
+        keys
+    }
+}
+
+/// Serves a node's connection until it ends or the CA that admitted it is retired.
+fn serve_node(
+    host: &Arc<RpcServer>,
+    ca: &CaManager,
+    stream: TlsStream<rpc::Socket>,
+) -> ConnectionFuture {
+    let revoked = ca.credentials().watch_peer(stream.get_ref().1);
+    let address = rpc::join::caller_ip(&stream);
+    let serving = Arc::clone(host).serve(stream);
+    Box::pin(async move {
+        tokio::select! {
+            biased;
+            () = revoked => tracing::warn!(address, "closed a peer connection whose certificate is from a retired node CA"),
+            () = serving => {}
+        }
+    })
+}
+
+/// Adds a rotated node CA to a response that contains the cluster secret, if the caller proved the
+/// root credential. Such a caller could also fetch it with a [`export_ca`].
+fn attach_ca(
+    response: &mut JoinResponse,
+    ca: Option<&CaManager>,
+    caller: &JoinCaller,
+    log: &JoinLog,
+) {
+    if let JoinResponse::Decided(decision) = response
+        && let Some(ca) = ca.map(CaManager::current).filter(|ca| !ca.is_initial())
+        && !caller.key.is_cluster_secret()
+    {
+        decision.node_ca = ca;
+        log.record_ca_release(caller);
+    }
+}
+
+impl AlpnHandler for PeerAcceptor {
+    fn tls_config(&self, protocol: &[u8]) -> Option<Arc<ServerConfig>> {
+        match protocol {
+            NODE_ALPN => self.host.get().map(|(_, ca)| ca.credentials().server()),
+            JOIN_ALPN => self.bootstrapper.get().map(|_| Arc::clone(&self.join_tls)),
+            _ => None,
+        }
+    }
+
+    fn on_handshake_error(&self, from: IpAddr, error: &io::Error) {
+        self.mismatches.log_tls_failure(&from.to_string(), error);
+    }
+
+    fn serve(
+        &self,
+        mut stream: TlsStream<rpc::Socket>,
+        connection: Arc<Connection>,
+    ) -> ConnectionFuture {
+        let is_join = stream.get_ref().1.alpn_protocol() == Some(JOIN_ALPN);
+        let host = self.host.get().filter(|_| !is_join);
+        if let Some((host, ca)) = host {
+            return serve_node(host, ca, stream);
+        }
+        let (bootstrapper, join_log) =
+            (self.bootstrapper.get().cloned(), Arc::clone(&self.join_log));
+        let may_release = !self.root_may_be_stale.load(Ordering::Acquire);
+        let knows_root = self.knows_root.load(Ordering::Acquire);
+        // A node that may have missed a change of root must not release the CA to the old root.
+        let ca = self
+            .host
+            .get()
+            .filter(|_| knows_root)
+            .map(|(_, ca)| Arc::clone(ca));
+        let root = self.root.get().cloned();
+        let unpresented = self.unpresented_root.lock().clone();
+        // With a majority, only the majority's credential counts: this node's may be a mistake.
+        let root_may_change = unpresented.is_some() && self.has_majority.load(Ordering::Acquire);
+        let unpresented = unpresented.filter(|_| !root_may_change);
+        let (rejected_joins, caller) = (
+            Arc::clone(&self.rejected_joins),
+            rpc::join::caller_ip(&stream),
+        );
+        let (auth_failures, from) = (Arc::clone(&self.auth_failures), peer_address(&stream));
+        Box::pin(async move {
+            let Some(bootstrapper) = bootstrapper else {
+                return;
+            };
+            auth_failures.delay_handshake(from, JOIN_DELAY_MAX).await;
+            let keys = match (root, unpresented) {
+                (Some(root), Some(own)) => root.accepted_at_startup(&own, bootstrapper.key()).await,
+                (Some(root), None) => root.accepted_keys().await,
+                (None, _) => vec![bootstrapper.key().clone()],
+            };
+            let (responder, ip) = (Arc::clone(&bootstrapper), caller.clone());
+            let respond = async |message: Vec<u8>, key| {
+                connection.mark_authenticated();
+                let caller = JoinCaller { ip, key };
+                let message = match BootstrapRequest::decode(&message) {
+                    Some(BootstrapRequest::Join(message)) => *message,
+                    Some(BootstrapRequest::GetNodeCa(known)) => {
+                        return export_ca(known, ca.as_deref(), &caller, &join_log);
+                    }
+                    None => {
+                        tracing::warn!(from = caller.ip, "failed to parse a join request");
+                        // `Unknown` would claim that this node has no deployment.
+                        return Vec::new();
+                    }
+                };
+                // A node that joined with the cluster secret may have a revoked password
+                // configured.
+                let may_release = move |decision: &BootstrapDecision| {
+                    let layout = Layout::parse(&decision.layout).unwrap_or_default();
+                    may_release && (knows_root || layout.revision == 0)
+                };
+                let response = responder.handle_request(message, &caller, may_release, &join_log);
+                let mut response = response.await;
+                attach_ca(&mut response, ca.as_deref(), &caller, &join_log);
+                response.encode()
+            };
+            if let Err(error) = rpc::join::serve_request(&mut stream, &keys, respond).await {
+                auth_failures.record_handshake(from, "JoinHandshake", &error);
+                rejected_joins.log_join_failure(
+                    &caller,
+                    "root credential or cluster secret",
+                    &error,
+                );
+                if (!may_release || root_may_change) && matches!(error, JoinError::WrongKey) {
+                    // The caller may have a newer root credential than this node. Make it retry,
+                    // because a rejection would make it exit.
+                    rpc::join::reject_not_ready(stream).await;
+                }
+            }
+        })
+    }
+}

@@ -1,0 +1,718 @@
+//! The startup sequence of a cluster node.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{
+    ClusterSecret, ClusterState, ClusterStateConfig, NodeCa, NodeConfig, ProposeError,
+};
+use drive::Drive;
+use futures_util::future::LocalBoxFuture;
+use maintenance::{ClusterBucketState, MajorityClock, StoreSync};
+use membership::Membership;
+use rpc::{JoinKey, Peers, RpcServer};
+use server_config::{Config, Credential};
+use server_host::shutdown::ServiceControl;
+use store::Store;
+use tokio::sync::watch;
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep};
+use types::{DeploymentId, NodeId};
+
+use crate::cluster::acceptor_storage::AcceptorStorage;
+use crate::cluster::bootstrapper::{BootstrapError, Bootstrapper};
+use crate::cluster::ca_sync::CaSync;
+use crate::cluster::forwarding::LeaseRouter;
+use crate::cluster::handle::{ClusterHandle, StatusPublisher};
+use crate::cluster::layout::Layout;
+use crate::cluster::messages::BootstrapDecision;
+use crate::cluster::node_ca::CaManager;
+use crate::cluster::relay::Relay;
+use crate::cluster::resolved_config::format_addresses;
+use crate::cluster::root_key::RootKey;
+use crate::cluster::services::{
+    GossipSender, GossipService, RaftRpcClient, RaftService, StoreService,
+};
+use crate::cluster::{
+    PeerAcceptor, ResolvedConfig, admitted_drives, expansion, initial_drives, lease_allocator,
+};
+use crate::drives::degraded::{open_cluster_state, prepare_read_only};
+use crate::drives::discovery::{
+    DiscoveryError, DriveDiscovery, SecretError, Topology, demote_rolled_back, discover,
+    has_fewer_pools, log_positions, random, reopen_rolled_back, update_shares,
+};
+use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, is_online};
+use crate::drives::offline_drive::OfflineDrive;
+use crate::drives::state_init::{self, StateInitError, configured_root, establish_root};
+use crate::drives::store_setup::open_store;
+
+/// How long to wait for Raft before logging a warning and retrying.
+const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a detached node waits for its peers before it restarts to probe its drives again.
+const DETACHED_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long startup waits for other nodes to report their drives.
+const DRIVE_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The open components of a node that is ready to serve.
+pub struct StartedNode {
+    /// The erasure sets and their drives.
+    pub topology: Arc<Topology>,
+    /// This node's replica of the cluster state.
+    pub cluster_state: Arc<ClusterState>,
+    /// The object store.
+    pub store: Arc<Store>,
+    /// The CA of the node certificates.
+    pub node_ca: Arc<CaManager>,
+    /// The root credential, if this start generated it.
+    pub generated_root: Option<cluster_state::Credential>,
+    /// The root credential that this node had stored before this start.
+    pub previous_root: Option<cluster_state::Credential>,
+    /// `None` in a single-node deployment.
+    pub cluster_handle: Option<ClusterHandle>,
+    /// Applies cluster state changes to the store. `None` if it is already running.
+    pub follower: Option<StoreSync>,
+}
+
+/// Limits "waiting for" log messages: the first after two seconds, then one every ten.
+pub(crate) struct WaitLogTimer(Instant);
+
+impl WaitLogTimer {
+    pub(crate) fn new() -> Self {
+        Self(Instant::now() + Duration::from_secs(2))
+    }
+
+    pub(crate) fn is_due(&mut self) -> bool {
+        let now = Instant::now();
+        let due = now >= self.0;
+        if due {
+            self.0 = now + Duration::from_secs(10);
+        }
+        due
+    }
+}
+
+/// An error that prevents a node from joining its cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum ClusterError {
+    /// No root credential is configured, so nodes cannot authenticate each other.
+    #[error(
+        "cluster nodes authenticate each other with the root credential: set MINIO_ROOT_USER and \
+         MINIO_ROOT_PASSWORD to the same values on all nodes"
+    )]
+    NoCredential,
+    /// The configured cluster secret differs from the cluster's.
+    #[error("SARSEN_CLUSTER_SECRET does not match the cluster's secret")]
+    SecretMismatch,
+    /// Neither this node's drives nor its peers supply the cluster state.
+    #[error("too few drives and nodes are online to read the cluster state")]
+    Detached,
+    /// The local drives and the peers belong to different deployments.
+    #[error("this node's drives belong to deployment {local}, and the other nodes to {peers}")]
+    DeploymentMismatch {
+        /// The deployment of the local drives.
+        local: DeploymentId,
+        /// The deployment of the peers.
+        peers: DeploymentId,
+    },
+    /// Bootstrapping or joining failed.
+    #[error(transparent)]
+    Bootstrap(#[from] BootstrapError),
+    /// The drives could not be opened.
+    #[error(transparent)]
+    Discovery(#[from] DiscoveryError),
+    /// The cluster state could not be initialized or does not match the drives.
+    #[error(transparent)]
+    StateInit(#[from] StateInitError),
+    /// The cluster state could not be opened.
+    #[error(transparent)]
+    ClusterState(#[from] cluster_state::Error),
+    /// Node certificates could not be created.
+    #[error(transparent)]
+    Rpc(#[from] rpc::Error),
+    /// Gossip could not be started.
+    #[error(transparent)]
+    Membership(#[from] membership::Error),
+}
+
+/// Starts a cluster node. Returns once it has joined the deployment, the cluster state is readable,
+/// its drives are admitted and, unless it is read-only, every slot has a leaseholder.
+///
+/// # Errors
+///
+/// Fails if the configuration, drives and peers disagree, or a component cannot be opened. After
+/// [`ClusterError::Detached`], the caller should restart the process.
+pub fn start_node<'a>(
+    config: &'a Config,
+    acceptor: &'a Arc<PeerAcceptor>,
+    control: &'a Arc<ServiceControl>,
+) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
+    Box::pin(async move {
+        let root = config.root.as_ref().ok_or(ClusterError::NoCredential)?;
+        let node_config = resolve_config(config, acceptor.configured_id).await?;
+        let discovery = discover_drives(&node_config).await?;
+        let bootstrapper = Arc::new(new_bootstrapper(&node_config, root, &discovery).await?);
+        acceptor.accept_joins(Arc::clone(&bootstrapper), node_config.layout.revision > 0);
+        let (node_config, topology, received_ca) =
+            join_or_bootstrap(config, acceptor, node_config, &bootstrapper, discovery).await?;
+        let (node_config, topology) = (Arc::new(node_config), Arc::new(topology));
+
+        let (mut tasks, node_ca) = (JoinSet::new(), CaManager::load(&topology).await?);
+        node_ca.adopt_successor(&received_ca, "join response");
+        let (host, peers) = connect(acceptor, &node_config, &topology, &node_ca, &mut tasks).await;
+        let opened_at = exchange_log_positions(&topology, &host).await;
+        let gossip = GossipSender::new(&peers);
+        let members = start_gossip(acceptor, &topology, &host, Arc::clone(&gossip)).await?;
+        let cluster_state = start_raft(&node_config, &topology, &members, &peers).await?;
+        gossip.follow_probes(&cluster_state);
+        tasks.spawn(abort_when_raft_stops(&cluster_state, control));
+        tasks.spawn(Arc::clone(&node_ca).follow(Arc::clone(&cluster_state)));
+        let keys = new_root_key(config, &cluster_state, &node_ca, &topology);
+        acceptor.set_root_key(keys, configured_root(config));
+        let previous_root = cluster_state.logged_state().root;
+        let raft_service = Arc::new(RaftService(Arc::clone(&cluster_state)));
+        host.register_service(raft_service);
+        wait_for_majority(acceptor, &node_config, &cluster_state, &members).await?;
+        // A majority is up now, so repeat the rollback check with the nodes that started late.
+        let live = members.live_members().map(|member| member.node).collect();
+        wait_for_drive_reports(&topology, live).await;
+        demote_rolled_back(&topology, &opened_at).await;
+        let publisher =
+            StatusPublisher::new(&node_config, &topology, &cluster_state, &members, &node_ca);
+        let admitted = register_node(config, &publisher).await?;
+        acceptor.unpresented_root.lock().take();
+
+        tasks.spawn(admitted_drives::follow(&publisher, &host, &peers));
+        let store = start_store(
+            (acceptor, &host),
+            &publisher,
+            Arc::clone(&peers),
+            &mut tasks,
+        );
+        admitted_drives::fence_admitted(&store, &cluster_state, &admitted).await;
+        let local_drives = topology.local_handles();
+        local_drives.for_each(|handle| export_drive(&host, Arc::clone(handle) as _));
+        tasks.spawn(Arc::clone(&publisher).run());
+        tasks.spawn(expansion::run(Arc::clone(&publisher), bootstrapper));
+        if !cluster_state.is_read_only() {
+            wait_for_leases(&publisher, &mut tasks).await;
+        }
+        // Nodes that start together have only just exported their drives.
+        wait_for_drives(&topology).await;
+        Ok(StartedNode {
+            topology,
+            cluster_state,
+            store,
+            node_ca,
+            generated_root: None,
+            previous_root,
+            cluster_handle: Some(ClusterHandle {
+                publisher,
+                host,
+                peers,
+                process: (node_config.node_id, acceptor.start),
+                tasks,
+            }),
+            follower: None,
+        })
+    })
+}
+
+/// Inspects this node's drives as startup does, but writes nothing. `configured_id` is the node's
+/// position in the drive arguments. Blocks.
+///
+/// # Errors
+///
+/// Fails if the drives contradict the configuration or need a newer release.
+pub fn check_drives(config: &Config, configured_id: NodeId) -> Result<(), ClusterError> {
+    let is_single_node = config.nodes.len() < 2;
+    let discovery = if is_single_node {
+        discover(config, configured_id)?
+    } else {
+        config.root.as_ref().ok_or(ClusterError::NoCredential)?;
+        let layout = Layout::load(config, configured_id)?;
+        discover_in_cluster(&ResolvedConfig::new(config, configured_id, layout))?
+    };
+    discovery.check_recorded_pools()?;
+    Ok(discovery.check()?)
+}
+
+/// Applies the node and pool numbers that are stored on the local drives to `config`.
+async fn resolve_config(
+    config: &Config,
+    configured_id: NodeId,
+) -> Result<ResolvedConfig, DiscoveryError> {
+    let task_config = config.clone();
+    let layout = spawn_blocking(move || Layout::load(&task_config, configured_id)).await;
+    let layout = layout.map_err(|_| DiscoveryError::Interrupted)??;
+    Ok(ResolvedConfig::new(config, configured_id, layout))
+}
+
+fn new_root_key(
+    config: &Config,
+    cluster_state: &Arc<ClusterState>,
+    ca: &Arc<CaManager>,
+    topology: &Topology,
+) -> RootKey {
+    let configured = config.cluster_secret.as_ref();
+    let configured = configured.map(|secret| ClusterSecret::from_bytes(*secret.expose()));
+    RootKey::new(Arc::clone(cluster_state), ca, &topology.secret, configured)
+}
+
+/// Registers this node's drives and root credential, unless the cluster state is read-only. Returns
+/// the drives that were admitted.
+///
+/// Retries for as long as the quorum is missing or slow. Every step can be repeated.
+async fn register_node(
+    config: &Config,
+    publisher: &StatusPublisher,
+) -> Result<Vec<Arc<DriveHandle>>, ClusterError> {
+    let cluster_state = &publisher.cluster_state;
+    while !cluster_state.is_read_only() {
+        let attempt = async {
+            let admitted = register_drives(publisher).await?;
+            establish_root(config, cluster_state).await?;
+            Ok(admitted)
+        };
+        match attempt.await {
+            Err(ClusterError::StateInit(StateInitError::Propose(ProposeError::Unavailable(
+                reason,
+            )))) => {
+                tracing::warn!(
+                    reason,
+                    "failed to update the cluster state during startup; retrying"
+                );
+                cluster_state.try_read_only().await;
+                sleep(RETRY_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+    prepare_read_only(cluster_state, &publisher.topology)?;
+    Ok(Vec::new())
+}
+
+/// Records a new deployment, new pools and new local drives in the cluster state. Returns the
+/// drives that were admitted.
+async fn register_drives(
+    publisher: &StatusPublisher,
+) -> Result<Vec<Arc<DriveHandle>>, ClusterError> {
+    let StatusPublisher {
+        node_config,
+        topology,
+        cluster_state,
+        members,
+        ..
+    } = publisher;
+    initial_drives::initialize_deployment(
+        cluster_state,
+        members,
+        topology,
+        &node_config.nodes,
+        || publisher.publish(),
+    )
+    .await?;
+    expansion::prepare_pending_pools(cluster_state, topology, &node_config.config).await?;
+    let admitted = state_init::admit(cluster_state, topology).await?;
+    update_shares(topology, cluster_state).await;
+    Ok(admitted)
+}
+
+/// Starts accepting and making node connections, under the newest CA that can be found.
+async fn connect(
+    acceptor: &Arc<PeerAcceptor>,
+    node_config: &Arc<ResolvedConfig>,
+    topology: &Topology,
+    ca: &Arc<CaManager>,
+    tasks: &mut JoinSet<()>,
+) -> (Arc<RpcServer>, Arc<Peers>) {
+    let mut sync = CaSync::new(acceptor, node_config, ca);
+    sync.check_at_startup().await;
+    let (host, peers) = acceptor.accept_peers(node_config, ca);
+    tasks.spawn(sync.run(Arc::clone(&peers)));
+    for handle in topology
+        .handles()
+        .filter(|handle| handle.node() != node_config.node_id)
+    {
+        handle.connect(peers.drive(handle.node(), handle.identity()));
+    }
+    (host, peers)
+}
+
+/// Stops the node when Raft fails, or receives an entry or snapshot of a newer release.
+pub(crate) fn abort_when_raft_stops(
+    cluster_state: &ClusterState,
+    control: &Arc<ServiceControl>,
+) -> impl Future<Output = ()> + use<> {
+    let (too_new, control) = (cluster_state.wait_too_new(), Arc::clone(control));
+    let stopped = cluster_state.wait_stopped();
+    async move {
+        control.abort(tokio::select! {
+            biased;
+            too_new = too_new => cluster_state::Error::TooNew(too_new).to_string(),
+            reason = stopped => reason,
+        });
+    }
+}
+
+/// Offers this node as a leaseholder, and waits until every slot has one.
+async fn wait_for_leases(publisher: &Arc<StatusPublisher>, tasks: &mut JoinSet<()>) {
+    // A node whose pools are all pending may still be unknown to some peers.
+    while !expansion::has_active_pool(&publisher.topology, &publisher.cluster_state.view()) {
+        sleep(POLL_INTERVAL).await;
+    }
+    publisher.set_serving(true);
+    tasks.spawn(lease_allocator::run(Arc::clone(publisher)));
+    while !all_slots_leased(&publisher.cluster_state) {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn discover_drives(node_config: &ResolvedConfig) -> Result<DriveDiscovery, DiscoveryError> {
+    let node_config = node_config.clone();
+    let discovery = spawn_blocking(move || discover_in_cluster(&node_config)).await;
+    discovery.map_err(|_| DiscoveryError::Interrupted)?
+}
+
+fn discover_in_cluster(node_config: &ResolvedConfig) -> Result<DriveDiscovery, DiscoveryError> {
+    let mut discovery = discover(&node_config.config, node_config.node_id)?;
+    discovery.joins_existing = node_config.layout.revision > 0;
+    discovery.pending_pools = node_config.layout.pending_pools(&node_config.config);
+    Ok(discovery)
+}
+
+/// Waits briefly for all drives to come online.
+async fn wait_for_drives(topology: &Topology) {
+    poll_briefly(|| topology.handles().all(|handle| is_online(handle))).await;
+}
+
+/// Waits briefly for each of `nodes` to report its drives.
+async fn wait_for_drive_reports(topology: &Topology, nodes: BTreeSet<NodeId>) {
+    let has_reported = |node: &NodeId| {
+        let mut handles = topology.handles().filter(|handle| handle.node() == *node);
+        handles.any(|handle| handle.identity().drive != UNKNOWN_DRIVE_ID)
+    };
+    poll_briefly(|| nodes.iter().all(has_reported)).await;
+}
+
+async fn poll_briefly(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + DRIVE_REPORT_TIMEOUT;
+    while !condition() && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn export_drive(host: &RpcServer, drive: Arc<dyn Drive>) {
+    let pos = drive.identity();
+    host.attach_drive((pos.pool, pos.set, pos.drive_index), drive);
+}
+
+/// Exchanges recorded log positions with the peers, and reopens local drives that were rolled back.
+/// Returns the resulting local positions.
+async fn exchange_log_positions(topology: &Arc<Topology>, host: &RpcServer) -> Vec<u64> {
+    for handle in topology.local_handles() {
+        export_drive(
+            host,
+            Arc::new(OfflineDrive::placeholder_for(
+                &**handle,
+                "its node is starting",
+            )),
+        );
+    }
+    wait_for_drive_reports(topology, topology.nodes()).await;
+    let local = Arc::clone(topology);
+    // A panic leaves the drives as they are.
+    let _ = spawn_blocking(move || reopen_rolled_back(&local)).await;
+    log_positions(topology)
+}
+
+/// Opens the store, subscribes it to lease changes and starts accepting forwarded requests.
+fn start_store(
+    (acceptor, host): (&PeerAcceptor, &RpcServer),
+    publisher: &StatusPublisher,
+    peers: Arc<Peers>,
+    tasks: &mut JoinSet<()>,
+) -> Arc<Store> {
+    let node_id = publisher.topology.node_id;
+    let (applied_tx, applied) = watch::channel(0);
+    let cluster_state = &publisher.cluster_state;
+    let relay = Relay::new(peers, Arc::clone(&publisher.members));
+    host.register_service(Arc::<Relay>::clone(&relay));
+    let router = LeaseRouter {
+        node_id,
+        cluster_state: Arc::clone(cluster_state),
+        members: Arc::clone(&publisher.members),
+        relay,
+        applied,
+    };
+    let store = Arc::new(open_store(
+        &publisher.topology,
+        cluster_state,
+        Arc::new(router),
+    ));
+    // Other nodes may forward changes before startup has set the rules that apply to them.
+    store.queue().require_rules();
+    store.set_clock(MajorityClock::new(cluster_state));
+    let follower = StoreSync::new(node_id, acceptor.start);
+    tasks.spawn(follower.run(Arc::clone(cluster_state), Arc::clone(&store), applied_tx));
+    let service = StoreService {
+        store: Arc::clone(&store),
+        bucket_state: Arc::new(ClusterBucketState::new(cluster_state)),
+    };
+    host.register_service(Arc::new(service));
+    store
+}
+
+/// Returns whether every slot has a leaseholder, so that any key can be written.
+fn all_slots_leased(cluster_state: &ClusterState) -> bool {
+    let state = cluster_state.view();
+    !state.leases.is_empty() && state.leases.iter().all(|lease| lease.node > 0)
+}
+
+async fn new_bootstrapper(
+    node_config: &ResolvedConfig,
+    root: &Credential,
+    discovery: &DriveDiscovery,
+) -> Result<Bootstrapper, ClusterError> {
+    let (user, password) = (root.access_key.clone(), root.secret_key.clone());
+    let key = spawn_blocking(move || JoinKey::derive(&user, password.expose())).await;
+    let key = key.map_err(|_| DiscoveryError::Interrupted)?;
+    // With a configured secret, the root credential alone must not be enough to obtain it.
+    let key = match &node_config.config.cluster_secret {
+        Some(secret) => key.bound_to(secret.expose()),
+        None => key,
+    };
+    // Writing the acceptor state creates its directory, which would then look like a replacement
+    // drive.
+    let mut blanks = discovery.blank_dirs();
+    blanks.retain(|path| discovery.deployment().is_none() || path.is_dir());
+    let storage = AcceptorStorage::open(blanks, discovery.dir_count(), &key);
+    let storage = storage.map_err(BootstrapError::Storage)?;
+    let secret = discovery
+        .secret_location
+        .load_external()
+        .map_err(DiscoveryError::from)?;
+    let secret_key = secret.map(|secret| JoinKey::from_cluster_secret(secret.bytes()));
+    let deployment = discovery.deployment().or(discovery.recorded_deployment());
+    let mut bootstrapper = Bootstrapper::new(node_config, key, secret_key, storage, deployment)?;
+    bootstrapper.record_path = discovery.record_path();
+    Ok(bootstrapper)
+}
+
+/// Determines the deployment and its secret, then formats and opens the drives. A node without
+/// formatted drives also receives the layout and node CA from its peers.
+async fn join_or_bootstrap(
+    config: &Config,
+    acceptor: &PeerAcceptor,
+    mut node_config: ResolvedConfig,
+    bootstrapper: &Bootstrapper,
+    discovery: DriveDiscovery,
+) -> Result<(ResolvedConfig, Topology, NodeCa), ClusterError> {
+    let configured = config
+        .cluster_secret
+        .as_ref()
+        .map(|configured| *configured.expose());
+    let external = discovery
+        .secret_location
+        .load_external()
+        .map_err(DiscoveryError::from)?;
+    let proposal = BootstrapDecision::new(
+        drive::new_deployment_id(random()?),
+        external.map_or_else(random, |secret| Ok(*secret.bytes()))?,
+    );
+    let local = discovery.deployment();
+    let (mut discovery, stored) = load_local_decision(discovery).await?;
+    let mut decision = match stored {
+        Some(stored) => stored,
+        None => bootstrapper.run(proposal).await?,
+    };
+    let deployment = decision.deployment();
+    if let Some(local) = local.filter(|local| *local != deployment) {
+        let peers = deployment;
+        return Err(ClusterError::DeploymentMismatch { local, peers });
+    }
+    discovery.check_recorded(deployment)?;
+    if configured.is_some_and(|configured| configured != decision.secret) {
+        return Err(ClusterError::SecretMismatch);
+    }
+    let received = Layout::parse(&decision.layout).filter(|_| local.is_none());
+    if let Some(layout) =
+        received.filter(|received| received.revision > node_config.layout.revision)
+    {
+        node_config = ResolvedConfig::new(config, acceptor.configured_id, layout);
+        discovery = discover_drives(&node_config).await?;
+    }
+    if local.is_none() && node_config.layout.revision > 0 {
+        // Persist the layout first: the drives are formatted with its numbers, and the next start
+        // does not fetch it again.
+        let (blanks, layout) = (discovery.blank_dirs(), node_config.layout.to_json());
+        let write_layout = move || {
+            blanks
+                .iter()
+                .for_each(|path| expansion::write_layout(path, &layout))
+        };
+        spawn_blocking(write_layout)
+            .await
+            .map_err(|_| DiscoveryError::Interrupted)?;
+    }
+    let topology = format_and_open(discovery, &decision).await?;
+    decision.layout = node_config.layout.to_json();
+    let received_ca = std::mem::take(&mut decision.node_ca);
+    bootstrapper.finish(decision);
+    tracing::info!(deployment = %topology.deployment, node = %node_config.node_id, "joined deployment");
+    Ok((node_config, topology, received_ca))
+}
+
+/// Returns the deployment ID and secret if both are available locally.
+async fn load_local_decision(
+    discovery: DriveDiscovery,
+) -> Result<(DriveDiscovery, Option<BootstrapDecision>), DiscoveryError> {
+    let Some(deployment) = discovery.deployment() else {
+        return Ok((discovery, None));
+    };
+    let found = spawn_blocking(move || (discovery.secret(), discovery)).await;
+    match found.map_err(|_| DiscoveryError::Interrupted)? {
+        (Ok(secret), discovery) => Ok((
+            discovery,
+            Some(BootstrapDecision::new(deployment, *secret.bytes())),
+        )),
+        (Err(error @ SecretError::StateDirectory { .. }), _) => Err(error.into()),
+        (Err(reason), discovery) => {
+            tracing::warn!(%reason, "cluster secret is not available locally; requesting it from peers");
+            Ok((discovery, None))
+        }
+    }
+}
+
+async fn format_and_open(
+    discovery: DriveDiscovery,
+    decision: &BootstrapDecision,
+) -> Result<Topology, DiscoveryError> {
+    let agreed = (
+        decision.deployment(),
+        ClusterSecret::from_bytes(decision.secret),
+    );
+    let placeholder = |_: NodeId, identity| {
+        Arc::new(OfflineDrive::new(identity, "its node is not connected yet")) as Arc<dyn Drive>
+    };
+    let topology =
+        spawn_blocking(move || discovery.format_and_open(Some(agreed), placeholder)).await;
+    topology.map_err(|_| DiscoveryError::Interrupted)?
+}
+
+async fn start_gossip(
+    acceptor: &PeerAcceptor,
+    topology: &Topology,
+    host: &RpcServer,
+    transport: Arc<GossipSender>,
+) -> Result<Arc<Membership>, ClusterError> {
+    let nodes = topology.nodes().into_iter().collect();
+    let cluster = topology.deployment.to_string();
+    let members =
+        Membership::start(topology.node_id, acceptor.start, cluster, nodes, transport).await?;
+    let service = Arc::new(GossipService(Arc::clone(&members)));
+    host.register_service(service);
+    Ok(members)
+}
+
+/// Opens this node's replica of the cluster state.
+async fn start_raft(
+    node_config: &ResolvedConfig,
+    topology: &Topology,
+    members: &Arc<Membership>,
+    peers: &Arc<Peers>,
+) -> Result<Arc<ClusterState>, ClusterError> {
+    let node = |(node, address): (&NodeId, &String)| {
+        let config = NodeConfig {
+            address: address.clone(),
+            pools: node_config.pools_of(*node),
+        };
+        (node.as_u64(), config)
+    };
+    let live_members = Arc::clone(members);
+    let live = move || {
+        let alive = live_members.live_members();
+        alive.map(|member| member.node.as_u64()).collect()
+    };
+    let config = ClusterStateConfig {
+        drives: topology.drives(),
+        added_drives: topology.added.clone(),
+        has_removed_drives: has_fewer_pools(topology).await,
+        was_bootstrapped: node_config.layout.deployment == topology.deployment.to_string(),
+        secret: topology.secret.clone(),
+        node: node_config.node_id.as_u64(),
+        nodes: node_config.nodes.iter().map(node).collect(),
+        removed_nodes: node_config.layout.removed_nodes(&node_config.config),
+        transport: Arc::new(RaftRpcClient(Arc::clone(peers))),
+        live_nodes: Arc::new(live),
+        snapshot_every: cluster_state::SNAPSHOT_INTERVAL_ENTRIES,
+        wall_clock: cluster_state::system_clock(),
+        position_store: topology.position_store(),
+    };
+    Ok(open_cluster_state(topology, config).await?)
+}
+
+/// Waits until the cluster state is ready and not superseded.
+///
+/// After a restore on one node, the others can still form a majority of the discarded Raft group.
+/// They must not serve from it.
+async fn wait_for_current_generation(
+    cluster_state: &ClusterState,
+) -> Result<(), cluster_state::Error> {
+    let mut log_timer = WaitLogTimer::new();
+    loop {
+        cluster_state.wait_ready(RAFT_READY_TIMEOUT).await?;
+        if !cluster_state.is_superseded().await {
+            return Ok(());
+        }
+        if log_timer.is_due() {
+            tracing::warn!(
+                "waiting for the cluster state that another node has recovered or restored"
+            );
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Waits for a Raft majority, or for the read-only fallback.
+///
+/// Nodes that are requesting the secret may be needed for the majority. After a timeout they are
+/// therefore authenticated with the root credential in the local log.
+async fn wait_for_majority(
+    acceptor: &PeerAcceptor,
+    node_config: &ResolvedConfig,
+    cluster_state: &ClusterState,
+    members: &Membership,
+) -> Result<(), ClusterError> {
+    let started = Instant::now();
+    while let Err(error) = wait_for_current_generation(cluster_state).await {
+        if cluster_state.try_read_only().await {
+            break;
+        }
+        if cluster_state.is_detached() && started.elapsed() > DETACHED_TIMEOUT {
+            return Err(ClusterError::Detached);
+        }
+        let live: BTreeSet<NodeId> = members.live_members().map(|member| member.node).collect();
+        let unreachable = format_addresses(&node_config.nodes, |node| !live.contains(node));
+        let hint = if cluster_state.is_isolated() {
+            "too few other nodes can connect to this one; check its firewall and address, and \
+             that no other machine has replaced it"
+        } else if cluster_state.needs_recovery().await {
+            crate::drives::degraded::RECOVERY_HINT
+        } else if unreachable.is_empty() {
+            "all nodes are reachable; they may be starting, slow, or without enough drives; see \
+             their logs"
+        } else {
+            "start the unreachable nodes, or check their network and load; if they are \
+             permanently lost, see \"Lost quorum\" in the manual"
+        };
+        tracing::warn!(%error, unreachable, hint, "waiting for a majority of the nodes");
+        if cluster_state.logged_state().root.is_some() {
+            acceptor.mark_root_current();
+        }
+    }
+    acceptor.mark_majority_reached();
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! Readmits drives that lost data, and makes rebuilt drives count toward quorum (commit rule 10,
+//! drive admission).
+
+use cluster_state::{ClusterState, Command};
+use drive::{Drive, LocalDrive, RebuildState};
+use futures_util::future::BoxFuture;
+use store::{Store, VerifiedDrive};
+
+use crate::drives::discovery::{Topology, find_position};
+use crate::drives::state_init::{drive_entry, rebuilding_drives};
+
+/// Returns a drive's position and the membership epoch that its rebuild must cover.
+///
+/// Returns `None` until the drive is admitted, because scans of the previous epoch predate its
+/// loss.
+pub fn rebuild_target(
+    topology: &Topology,
+    drive: &LocalDrive,
+    cluster_state: &ClusterState,
+) -> Option<VerifiedDrive> {
+    let identity = drive.identity();
+    let (set, index) = find_position(&topology.sets, &identity)?;
+    let view = cluster_state.view();
+    let assigned = view
+        .assignments
+        .get(&(identity.pool, identity.set, identity.drive_index));
+    assigned
+        .is_some_and(|assigned| !assigned.in_quorum)
+        .then(|| VerifiedDrive {
+            set,
+            drive_index: index,
+            membership_epoch: view.membership_epoch(identity.pool, identity.set),
+        })
+}
+
+/// Admits drives again that lost records while active or during a rebuild. This invalidates their
+/// earlier acknowledgements and any rebuild in progress.
+pub fn readmit<'a>(
+    topology: &'a Topology,
+    cluster_state: &'a ClusterState,
+    store: &'a Store,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        for drive in rebuilding_drives(topology) {
+            let identity = drive.identity();
+            let (pool, set) = (identity.pool, identity.set);
+            let view = cluster_state.view();
+            let assigned = view.assignments.get(&(pool, set, identity.drive_index));
+            if !assigned.is_some_and(|assigned| assigned.in_quorum || drive.has_lost_records()) {
+                continue;
+            }
+            let (entry, path) = (drive_entry(&identity), drive.endpoint());
+            tracing::warn!(
+                %path,
+                "drive has lost data; it counts toward quorum again after a rebuild"
+            );
+            match cluster_state
+                .propose(Command::AdmitDrive { drive: entry })
+                .await
+            {
+                Ok(_) => {
+                    drive.record_admission();
+                    propagate_admission(topology, cluster_state, store, (pool, set)).await;
+                }
+                Err(error) => {
+                    tracing::error!(%path, %error, "failed to readmit drive; will retry");
+                }
+            }
+        }
+    })
+}
+
+/// Applies the newest admission of a set to the store.
+///
+/// In a cluster this must follow Raft order: an admission applied ahead of a grant would give an
+/// expired lease a new fence.
+pub(crate) async fn propagate_admission(
+    topology: &Topology,
+    cluster_state: &ClusterState,
+    store: &Store,
+    (pool, set): (u16, u16),
+) {
+    if topology.is_single_node() {
+        store.admit_drive(pool, set, cluster_state.view().membership_epoch(pool, set));
+    } else {
+        store.catch_up().await;
+    }
+}
+
+/// Makes a rebuilt drive count toward quorum.
+///
+/// The drive must first hold all Raft records, since they are read from a majority of the active
+/// drives. The cluster state is updated before the drive; an interruption only causes another
+/// rebuild.
+pub fn activate<'a>(cluster_state: &'a ClusterState, drive: &'a LocalDrive) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let entry = drive_entry(&drive.identity());
+        let (id, path) = (drive.identity().drive, drive.endpoint());
+        match cluster_state.repair_copies().await {
+            Ok(complete) if complete.contains(&id) => {}
+            Ok(_) => {
+                return tracing::error!(%path, "rebuilt drive has an incomplete copy of the cluster state");
+            }
+            Err(error) => {
+                return tracing::error!(%path, %error, "failed to activate rebuilt drive; will retry");
+            }
+        }
+        if let Err(error) = cluster_state
+            .propose(Command::ActivateDrive { drive: entry })
+            .await
+        {
+            tracing::error!(%path, %error, "failed to activate rebuilt drive; will retry");
+            return;
+        }
+        match drive.set_rebuild_state(RebuildState::InSync).await {
+            Ok(()) => {
+                tracing::warn!(%path, "rebuild complete; the drive counts toward quorum")
+            }
+            Err(error) => {
+                tracing::error!(%path, %error, "failed to activate rebuilt drive; will retry")
+            }
+        }
+    })
+}

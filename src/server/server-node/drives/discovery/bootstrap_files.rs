@@ -1,0 +1,165 @@
+//! Maintains the bootstrap files, which hold what startup needs before it can open the drives.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{ClusterState, Command, KeysChange};
+use drive::{BootstrapFile, Drive, DriveFormat};
+use futures_util::future::BoxFuture;
+use kms::UsedMasterKeys;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{interval, timeout};
+
+use crate::drives::discovery::inspect::run_parallel;
+use crate::drives::discovery::required_keys::last_rewrap;
+use crate::drives::discovery::shares::share_holders;
+use crate::drives::discovery::{OPEN_TIMEOUT, SecretLocation, Topology};
+use crate::drives::drive_handle::DriveHandle;
+
+/// Interval for retrying failed writes and checking for reattached drives.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// How long a hung drive may delay shutdown.
+const FINAL_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Key versions per Raft entry when they are reinstated.
+const REINSTATE_BATCH_MAX: usize = 64;
+
+/// Rewrites the bootstrap files when their contents or the open drives change. Returns when the
+/// cluster state shuts down.
+pub fn maintain_bootstrap_files(
+    topology: Arc<Topology>,
+    cluster_state: Arc<ClusterState>,
+    mut used: watch::Receiver<UsedMasterKeys>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (mut changes, mut retry) = (cluster_state.watch_applied(), interval(RETRY_INTERVAL));
+        let (mut last, mut is_done) = (None, true);
+        loop {
+            let (state, in_use) = (cluster_state.view(), used.borrow_and_update().clone());
+            let holders = share_holders(&topology, &state);
+            let identities: Vec<_> = holders.iter().map(|handle| handle.identity()).collect();
+            let open: Vec<_> = topology
+                .local_handles()
+                .map(|handle| handle.local().is_some())
+                .collect();
+            let rewrap = last_rewrap(&state.keys).map(|(generation, _)| generation);
+            let versions = state.keys.versions.change_token();
+            let current = Some((identities, open, rewrap, in_use.clone(), versions));
+            if current != last {
+                let task_topology = Arc::clone(&topology);
+                let done = spawn_blocking(move || {
+                    let is_persisted = task_topology.persist_required_keys(&state.keys, &in_use);
+                    let shares = matches!(task_topology.secret_location, SecretLocation::Shares);
+                    (!shares || task_topology.distribute_shares(&holders)) && is_persisted
+                });
+                (is_done, last) = (done.await.unwrap_or(false), current);
+                is_done &= reinstate_key_versions(&topology, &cluster_state).await;
+            }
+            let changed = tokio::select! {
+                changed = changes.changed() => changed,
+                changed = used.changed() => changed,
+                _ = retry.tick() => {
+                    last = last.filter(|_| is_done);
+                    Ok(())
+                }
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    })
+}
+
+/// Adds the built-in key versions on this node's drives to the cluster state, if a restore or a
+/// recovery has dropped them. Returns whether the state has all of them now.
+pub fn reinstate_key_versions<'a>(
+    topology: &'a Topology,
+    cluster_state: &'a ClusterState,
+) -> BoxFuture<'a, bool> {
+    Box::pin(async move {
+        let persisted = topology.persisted_key_versions();
+        loop {
+            let missing =
+                persisted.missing_from(&cluster_state.view().keys.versions, REINSTATE_BATCH_MAX);
+            let count = missing.len();
+            if count == 0 {
+                return true;
+            }
+            let command = Command::Keys(KeysChange::Reinstate(missing));
+            if let Err(error) = cluster_state.propose(command).await {
+                tracing::error!(count, %error, "failed to restore built-in master key versions to the cluster state; will retry");
+                return false;
+            }
+            tracing::warn!(
+                count,
+                "reinstated built-in master key versions from this node's drives; run `sarsen \
+                 cluster-state backup`"
+            );
+        }
+    })
+}
+
+/// Persists the required keys at shutdown. A re-wrap may just have released a key that the operator
+/// removes before the next start.
+pub fn flush_bootstrap_files<'a>(
+    topology: &'a Arc<Topology>,
+    cluster_state: &'a ClusterState,
+    used: UsedMasterKeys,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let (topology, state) = (Arc::clone(topology), cluster_state.view());
+        let persisted = spawn_blocking(move || topology.persist_required_keys(&state.keys, &used));
+        // Failures are already logged.
+        let _ = timeout(FINAL_FLUSH_TIMEOUT, persisted).await;
+    })
+}
+
+/// Runs `op` on unopened drives in parallel, and omits those that time out.
+pub(super) fn map_drives<T: Send + 'static>(
+    drives: &[(&Path, &DriveFormat)],
+    op: impl Fn(&Path, &DriveFormat) -> T + Clone + Send + 'static,
+) -> Vec<T> {
+    let work = |(path, drive): &(&Path, &DriveFormat)| {
+        let (path, drive, op) = (path.to_path_buf(), DriveFormat::clone(drive), op.clone());
+        move || op(&path, &drive)
+    };
+    let results = run_parallel(drives.iter().map(work).collect(), OPEN_TIMEOUT);
+    results.into_iter().flatten().collect()
+}
+
+/// Writes a bootstrap file, or removes it if `bytes` is empty. Returns whether that succeeded.
+pub(super) fn write(file: BootstrapFile, path: &Path, bytes: &[u8]) -> bool {
+    let written = match bytes.is_empty() {
+        true => file.remove(path),
+        false => file.write(path, bytes),
+    };
+    if let Err(error) = &written {
+        tracing::warn!(path = %path.display(), ?file, %error, "failed to write a bootstrap file");
+    }
+    written.is_ok()
+}
+
+impl Topology {
+    /// Runs a job on the path of each local drive. The result is `None` for a drive that is not
+    /// open, and `Some(false)` on a timeout.
+    pub(super) fn on_open_drives<W>(
+        &self,
+        work_for: impl Fn(&Arc<DriveHandle>) -> W,
+    ) -> Vec<Option<bool>>
+    where
+        W: FnOnce(&Path) -> bool + Send + 'static,
+    {
+        let work = |handle: &Arc<DriveHandle>| {
+            let (path, work) = (
+                handle.local().map(|_| handle.path().to_owned()),
+                work_for(handle),
+            );
+            move || path.map(|path| work(&path))
+        };
+        let done = run_parallel(self.local_handles().map(work).collect(), OPEN_TIMEOUT);
+        done.into_iter()
+            .map(|done| done.unwrap_or(Some(false)))
+            .collect()
+    }
+}

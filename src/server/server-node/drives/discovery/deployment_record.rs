@@ -1,0 +1,313 @@
+//! Distinguishes missing mounts from a first start (decision 0035).
+//!
+//! The evidence has to be off the drives: `/etc/fstab`, and a record in the state directory or, by
+//! default, in the home directory (decision 0075).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use cluster_state::{ClusterState, State};
+use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use server_config::Config;
+use tokio::task::spawn_blocking;
+use types::DeploymentId;
+
+use crate::drives::discovery::{DiscoveryError, Topology};
+
+const FILE_NAME: &str = "deployment.json";
+const FSTAB: &str = "/etc/fstab";
+const MOUNT_TABLE: &str = "/proc/self/mounts";
+
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Contents {
+    deployment: String,
+    /// The mount points that have held this node's drives.
+    #[serde(default)]
+    mounts: BTreeSet<PathBuf>,
+    /// The directories of this node's drives at its last start.
+    #[serde(default)]
+    drives: BTreeSet<PathBuf>,
+    /// The pools that may hold data, by number. `server --check` cannot read the cluster state.
+    #[serde(default)]
+    pools: BTreeMap<u16, RecordedPool>,
+}
+
+/// A pool as it was configured while this node last ran.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RecordedPool {
+    /// Its drive arguments.
+    pub(super) pattern: String,
+    pub(super) sets: usize,
+}
+
+/// Returns the directory for the records of the node with these drives.
+///
+/// Several nodes and hosts can share a home directory. A node's record is the one that lists any of
+/// its drives, so that it is still found after pools are added or removed.
+fn find_directory(config: &Config, drives: &BTreeSet<PathBuf>) -> Option<PathBuf> {
+    if config.state_dir.is_some() {
+        return config.state_dir.clone();
+    }
+    let host = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    let parent = config.home_dir.as_ref()?.join(".sarsen/nodes").join(host);
+    if drives
+        .iter()
+        .any(|drive| resolve(&parent).starts_with(resolve(drive)))
+    {
+        return None;
+    }
+    let lists_a_drive = |directory: &PathBuf| {
+        read(&directory.join(FILE_NAME)).is_ok_and(|record| !record.drives.is_disjoint(drives))
+    };
+    let entries = fs::read_dir(&parent).into_iter().flatten().flatten();
+    let existing = entries
+        .map(|entry| entry.path())
+        .filter(lists_a_drive)
+        .min();
+    let hash = blake3::hash(drives.first()?.as_os_str().as_encoded_bytes());
+    Some(existing.unwrap_or_else(|| parent.join(format!("{:.16}", hash.to_hex()))))
+}
+
+/// Keeps the record's list of pools up to date. Never returns while the cluster state is open.
+pub fn record_pools(
+    topology: Arc<Topology>,
+    cluster_state: Arc<ClusterState>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let (mut changes, mut recorded) = (cluster_state.watch_applied(), BTreeMap::new());
+        changes.mark_changed();
+        while let Some(directory) = &topology.record_dir
+            && changes.changed().await.is_ok()
+        {
+            let (path, pools) = (
+                directory.join(FILE_NAME),
+                pools_in_use(&topology, &cluster_state.view()),
+            );
+            if pools != recorded {
+                recorded.clone_from(&pools);
+                let update = move || {
+                    write_json(
+                        &path,
+                        &Contents {
+                            pools,
+                            ..read(&path)?
+                        },
+                    )
+                };
+                // Startup has logged a warning if the directory is not writable.
+                let _ = spawn_blocking(update).await;
+            }
+        }
+    })
+}
+
+fn pools_in_use(topology: &Topology, state: &State) -> BTreeMap<u16, RecordedPool> {
+    let mut pools = BTreeMap::new();
+    for set in &topology.sets {
+        let (pool, pattern) = (set.id.0, set.pattern.clone());
+        if state.has_pool(pool) && !state.pools.is_decommissioned(pool) {
+            pools
+                .entry(pool)
+                .or_insert(RecordedPool { pattern, sets: 0 })
+                .sets += 1;
+        }
+    }
+    pools
+}
+
+/// The state directory's record of the deployment that this node belongs to.
+#[derive(Default)]
+pub(super) struct DeploymentRecord {
+    /// `None` without a state or home directory.
+    pub(super) path: Option<PathBuf>,
+    contents: Contents,
+    /// The configured drive directories.
+    drives: BTreeSet<PathBuf>,
+    /// Why an existing file is unusable.
+    damage: Option<String>,
+}
+
+impl DeploymentRecord {
+    /// Reads the record of the node with these drives. It is empty if there is no file.
+    pub(super) fn load<'a>(config: &Config, drives: impl Iterator<Item = &'a PathBuf>) -> Self {
+        let drives = drives
+            .filter_map(|drive| std::path::absolute(drive).ok())
+            .collect();
+        let Some(path) = find_directory(config, &drives).map(|directory| directory.join(FILE_NAME))
+        else {
+            return Self::default();
+        };
+        let (contents, damage) = match read(&path) {
+            Ok(contents) => (contents, None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Default::default(),
+            // The home directory may belong to another user. `save` logs a warning.
+            Err(_) if config.state_dir.is_none() && !path.exists() => Default::default(),
+            Err(error) => (Contents::default(), Some(error.to_string())),
+        };
+        Self {
+            path: Some(path),
+            drives,
+            contents,
+            damage,
+        }
+    }
+
+    pub(super) fn directory(&self) -> Option<PathBuf> {
+        Some(self.path.as_ref()?.parent()?.to_owned())
+    }
+
+    pub(super) fn pools(&self) -> &BTreeMap<u16, RecordedPool> {
+        &self.contents.pools
+    }
+
+    pub(super) fn deployment(&self) -> Option<DeploymentId> {
+        DeploymentId::parse(&self.contents.deployment).ok()
+    }
+
+    /// Fails if another deployment than `found` is recorded. `None` stands for a new one.
+    pub(super) fn check_deployment(
+        &self,
+        found: Option<DeploymentId>,
+    ) -> Result<(), DiscoveryError> {
+        let Some((recorded, record)) = self.deployment().zip(self.path.clone()) else {
+            return Ok(());
+        };
+        match found {
+            Some(found) if found == recorded => Ok(()),
+            Some(found) => Err(DiscoveryError::DeploymentMismatch {
+                record,
+                recorded,
+                found,
+            }),
+            None => Err(DiscoveryError::DrivesMissing { record, recorded }),
+        }
+    }
+
+    /// Checks that a node without any formatted drive may format `drives`.
+    pub(super) fn check_blank_node(&self, drives: &[PathBuf]) -> Result<(), DiscoveryError> {
+        if let Some((record, reason)) = self.path.clone().zip(self.damage.clone()) {
+            return Err(DiscoveryError::RecordUnreadable { record, reason });
+        }
+        let mounted = read_mount_points(MOUNT_TABLE);
+        let fstab = read_mount_points(FSTAB);
+        let fstab = fstab.iter().map(|mount| (mount, Path::new(FSTAB)));
+        let recorded = self.contents.mounts.iter();
+        let recorded = recorded.filter_map(|mount| Some((mount, self.path.as_deref()?)));
+        let expected: Vec<_> = fstab.chain(recorded).collect();
+        for drive in drives.iter().map(|drive| resolve(drive)) {
+            // Without a mount table there is nothing to compare with.
+            let Some(actual) = mount_point_of(&drive, &mounted) else {
+                continue;
+            };
+            let is_missing = |mount: &Path| drive.starts_with(mount) && !actual.starts_with(mount);
+            if let Some((mount, listed_in)) = expected.iter().find(|(it, _)| is_missing(it)) {
+                return Err(DiscoveryError::NotMounted {
+                    mount: mount.to_path_buf(),
+                    listed_in: listed_in.to_path_buf(),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the deployment and the mount points of `drives`. A failure is only logged, because
+    /// the state directory may be a read-only mount that supplies the cluster secret.
+    pub(super) fn save<'a>(
+        &self,
+        deployment: DeploymentId,
+        drives: impl Iterator<Item = &'a Path>,
+    ) {
+        let Some(path) = &self.path else {
+            return tracing::warn!(
+                "there is no directory off the drives to record the deployment in, so missing \
+                 mounts may go undetected; set SARSEN_STATE_DIR"
+            );
+        };
+        let mounted = read_mount_points(MOUNT_TABLE);
+        let mut contents = self.contents.clone();
+        contents.deployment = deployment.to_string();
+        contents.drives.clone_from(&self.drives);
+        let mounts = drives.filter_map(|drive| mount_point_of(&resolve(drive), &mounted));
+        contents.mounts.extend(mounts.cloned());
+        if contents != self.contents
+            && let Err(error) = write_json(path, &contents)
+        {
+            tracing::warn!(
+                path = %path.display(),
+                %error,
+                "failed to record the deployment; missing mounts may go undetected"
+            );
+        }
+    }
+}
+
+fn read(path: &Path) -> io::Result<Contents> {
+    let contents: Contents = serde_json::from_slice(&fs::read(path)?)?;
+    DeploymentId::parse(&contents.deployment).map_err(io::Error::other)?;
+    Ok(contents)
+}
+
+/// Replaces the file atomically and durably.
+pub(super) fn write_json(path: &Path, contents: &impl Serialize) -> io::Result<()> {
+    let directory = path.parent().unwrap_or(path);
+    fs::create_dir_all(directory)?;
+    let temporary = path.with_extension(format!("{}.new", std::process::id()));
+    let mut file = File::create(&temporary)?;
+    file.write_all(&serde_json::to_vec_pretty(contents)?)?;
+    file.sync_all()?;
+    fs::rename(&temporary, path)?;
+    File::open(directory)?.sync_all()
+}
+
+/// Makes a path absolute and resolves symbolic links in the part of it that exists.
+fn resolve(path: &Path) -> PathBuf {
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let resolved = path.ancestors().find_map(|existing| {
+        let rest = path.strip_prefix(existing).ok()?;
+        Some(existing.canonicalize().ok()?.join(rest))
+    });
+    resolved.unwrap_or(path)
+}
+
+fn mount_point_of<'a>(path: &Path, mounts: &'a BTreeSet<PathBuf>) -> Option<&'a PathBuf> {
+    path.ancestors().find_map(|ancestor| mounts.get(ancestor))
+}
+
+fn read_mount_points(table: &str) -> BTreeSet<PathBuf> {
+    parse_mount_points(&String::from_utf8_lossy(
+        &fs::read(table).unwrap_or_default(),
+    ))
+}
+
+/// Returns the mount points of a table in the format of fstab(5).
+fn parse_mount_points(table: &str) -> BTreeSet<PathBuf> {
+    let entries = table
+        .lines()
+        .filter(|line| !line.trim_start().starts_with('#'));
+    entries
+        .filter_map(|line| line.split_whitespace().nth(1))
+        .filter(|mount| mount.starts_with('/'))
+        .map(|mount| mount.replace("\\040", " ").into())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mount_table_parser_skips_comments_and_swap() {
+        let table = " #/dev/a /old xfs\n/dev/b none swap\n\nLABEL=c\t/mnt/my\\040disk/ xfs nofail";
+        assert_eq!(
+            parse_mount_points(table),
+            [PathBuf::from("/mnt/my disk")].into()
+        );
+    }
+}

@@ -1,0 +1,451 @@
+//! Inspects this node's drive directories and decides which of them are usable.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use drive::{BootstrapFile, DriveFormat, PathState, inspect, inspect_unused};
+use rustix::io::Errno;
+use server_config::Endpoint;
+use server_host::fs_check::{FsPolicy, unsupported_fs};
+use types::{DeploymentId, NodeId};
+
+use crate::drives::discovery::sets::{SetLayout, find_position};
+use crate::drives::discovery::{DiscoveryError, check_outside_minio};
+
+/// Time limit for inspecting a directory, so that a hung drive cannot block startup.
+pub const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A configured drive directory and its contents.
+pub(super) struct DriveDir {
+    pub(super) path: PathBuf,
+    pub(super) pool: u16,
+    pub(super) set: usize,
+    pub(super) index: usize,
+    pub(super) found: PathState,
+    /// For a drive that was formatted but never opened, what `found` would be after unformatting.
+    unused: Option<PathState>,
+    /// Whether the drive is left over from an interrupted format and is treated as blank.
+    pub(super) partly_formatted: bool,
+    /// Why the file system is unsupported, if it is.
+    fs_problem: Option<&'static str>,
+    /// Whether a marker file records that other drives of this node are mount points.
+    has_mount_marker: bool,
+    /// Why the directory is not used, if it was rejected.
+    pub(super) rejection: Option<String>,
+}
+
+impl DriveDir {
+    pub(super) fn reject(&mut self, reason: impl Into<String>) {
+        self.rejection.get_or_insert(reason.into());
+    }
+
+    /// Returns the path and the reason why it is unusable.
+    fn describe_problem(&self) -> String {
+        let found = || self.found.to_string();
+        let reason = self.rejection.clone().unwrap_or_else(found);
+        format!("{}: {reason}", self.path.display())
+    }
+}
+
+/// Runs each job on its own thread. The result is `None` for jobs that exceed `timeout`.
+pub fn run_parallel<T: Send + 'static>(
+    jobs: Vec<impl FnOnce() -> T + Send + 'static>,
+    timeout: Duration,
+) -> Vec<Option<T>> {
+    let deadline = Instant::now() + timeout;
+    let mut running = Vec::new();
+    for job in jobs {
+        let (done, result) = mpsc::sync_channel(1);
+        // After the deadline the send fails and drops the result, which closes a drive that opened
+        // late.
+        thread::spawn(move || done.send(job()));
+        running.push(result);
+    }
+    let remaining = || deadline.saturating_duration_since(Instant::now());
+    running
+        .into_iter()
+        .map(|result| result.recv_timeout(remaining()).ok())
+        .collect()
+}
+
+/// Inspects all directories of a node in parallel. Fails if one is inside a drive of MinIO.
+pub(super) fn inspect_dirs(
+    sets: &[SetLayout<Endpoint>],
+    node_id: NodeId,
+) -> Result<Vec<DriveDir>, DiscoveryError> {
+    let configured: Vec<(usize, usize, &Endpoint)> = (0..)
+        .zip(sets)
+        .flat_map(|(number, set)| {
+            (0..)
+                .zip(&set.drives)
+                .map(move |(index, endpoint)| (number, index, endpoint))
+        })
+        .filter(|(.., endpoint)| endpoint.node == node_id)
+        .collect();
+    let inspect_job = |(.., endpoint): &(usize, usize, &Endpoint)| {
+        let path = endpoint.path.clone();
+        move || {
+            if let Err(found) = check_outside_minio(&path) {
+                return Err(DiscoveryError::Unusable { path, found });
+            }
+            let has_mount_marker = matches!(BootstrapFile::Mounts.read(&path), Ok(Some(_)));
+            Ok((
+                inspect(&path),
+                inspect_unused(&path),
+                unsupported_fs(&path),
+                has_mount_marker,
+            ))
+        }
+    };
+    let inspected = run_parallel(
+        configured.iter().map(inspect_job).collect(),
+        INSPECT_TIMEOUT,
+    );
+    let dir = |((set, index, endpoint), inspected): ((usize, usize, &Endpoint), Option<_>)| {
+        let timed_out = (PathState::Unreadable(Errno::TIMEDOUT), None, None, false);
+        let (found, unused, fs_problem, has_mount_marker) = inspected.unwrap_or(Ok(timed_out))?;
+        Ok(DriveDir {
+            path: endpoint.path.clone(),
+            pool: sets.get(set).map_or(0, |set| set.id.0),
+            set,
+            index,
+            found,
+            unused,
+            partly_formatted: false,
+            fs_problem,
+            has_mount_marker,
+            rejection: None,
+        })
+    };
+    configured.into_iter().zip(inspected).map(dir).collect()
+}
+
+/// Fails if a newer release has used a drive of this node's deployment. Starting without that drive
+/// could serve outdated data, or lead to its replacement.
+///
+/// The deployment is the `recorded` one if any drive has it, or else any of the most common ones.
+pub(super) fn check_not_too_new(
+    dirs: &[DriveDir],
+    recorded: Option<DeploymentId>,
+) -> Result<(), DiscoveryError> {
+    let mut counts = count_deployments(dirs);
+    for dir in dirs {
+        if let PathState::TooNew(_, deployment) = dir.found {
+            *counts.entry(deployment).or_default() += 1;
+        }
+    }
+    let is_own = |id: DeploymentId| match recorded {
+        Some(recorded) if counts.contains_key(&recorded) => id == recorded,
+        _ => counts.get(&id) == counts.values().max(),
+    };
+    match dirs
+        .iter()
+        .find(|dir| matches!(dir.found, PathState::TooNew(_, id) if is_own(id)))
+    {
+        Some(dir) => Err(DiscoveryError::Unusable {
+            path: dir.path.clone(),
+            found: dir.found.to_string(),
+        }),
+        None => Ok(()),
+    }
+}
+
+/// Treats a pool as blank if its formatting was interrupted: some directories are blank and no
+/// drive was ever opened.
+pub(super) fn reset_interrupted_formats(dirs: &mut [DriveDir]) {
+    for pool in dirs.chunk_by_mut(|one, other| one.pool == other.pool) {
+        let holds_nothing = |dir: &DriveDir| is_blank(dir) || dir.unused.is_some();
+        if !(pool.iter().any(is_blank) && pool.iter().all(holds_nothing)) {
+            continue;
+        }
+        for dir in pool {
+            if let Some(empty) = dir.unused.take() {
+                (dir.found, dir.partly_formatted) = (empty, true);
+            }
+        }
+    }
+}
+
+/// Rejects file systems that do not make synced data durable, unless `fs_policy` allows them.
+pub(super) fn check_file_systems(
+    dirs: &[DriveDir],
+    fs_policy: FsPolicy,
+) -> Result<(), DiscoveryError> {
+    for dir in dirs {
+        match dir.fs_problem {
+            Some(reason) if fs_policy.allows(reason) => {
+                tracing::warn!(path = %dir.path.display(), reason, "file system is suitable for testing only")
+            }
+            Some(reason) => {
+                return Err(DiscoveryError::FileSystem {
+                    path: dir.path.clone(),
+                    reason,
+                });
+            }
+            None => {}
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn drive_format(found: &PathState) -> Option<&DriveFormat> {
+    match found {
+        PathState::Formatted(drive) | PathState::ReadOnly(drive) => Some(drive),
+        _ => None,
+    }
+}
+
+/// Returns whether any drive of this node, present or missing, is a mount point.
+pub(super) fn has_mounts(dirs: &[DriveDir]) -> bool {
+    let implies_mounts =
+        |dir: &DriveDir| drive_format(&dir.found).map(|it| it.mounted || dir.has_mount_marker);
+    let mut used = dirs.iter().filter(|dir| dir.rejection.is_none());
+    used.any(|dir| implies_mounts(dir) == Some(true))
+}
+
+/// Records on plain directories that other drives are mount points, so that this is known even when
+/// all mounts are missing.
+pub(super) fn write_mount_markers(dirs: &[DriveDir]) {
+    let needs_marker = |dir: &&DriveDir| {
+        let is_plain = matches!(&dir.found, PathState::Formatted(drive) if !drive.mounted);
+        is_plain && !dir.has_mount_marker && dir.rejection.is_none()
+    };
+    let write_marker = |dir: &DriveDir| {
+        let path = dir.path.clone();
+        move || {
+            if let Err(error) = BootstrapFile::Mounts.write(&path, &[]) {
+                tracing::warn!(path = %path.display(), %error, "failed to write the mount marker");
+            }
+        }
+    };
+    if has_mounts(dirs) {
+        run_parallel(
+            dirs.iter().filter(needs_marker).map(write_marker).collect(),
+            INSPECT_TIMEOUT,
+        );
+    }
+}
+
+/// Returns whether the directory is empty or missing.
+pub(super) fn is_blank(dir: &DriveDir) -> bool {
+    matches!(dir.found, PathState::Empty { .. } | PathState::Missing)
+}
+
+/// Checks that all directories of a node without formatted drives are blank.
+///
+/// A node with peers may be a replacement, so it skips unreadable directories if most are empty
+/// mount points. Plain directories do not count: they may be the bare mount points of a failed
+/// controller.
+pub(super) fn reject_unusable(
+    dirs: &mut [DriveDir],
+    has_peers: bool,
+) -> Result<(), DiscoveryError> {
+    let is_new = |dir: &&DriveDir| dir.found == PathState::Empty { mounted: true };
+    let can_continue = has_peers && 2 * dirs.iter().filter(is_new).count() > dirs.len();
+    for dir in dirs.iter_mut().filter(|dir| !is_blank(dir)) {
+        if can_continue && matches!(dir.found, PathState::Unreadable(_)) {
+            dir.reject(dir.found.to_string());
+        } else {
+            return Err(DiscoveryError::Unusable {
+                path: dir.path.clone(),
+                found: dir.found.to_string(),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Counts the formatted drives of each deployment.
+pub(super) fn count_deployments(dirs: &[DriveDir]) -> BTreeMap<DeploymentId, usize> {
+    let mut counts = BTreeMap::new();
+    for drive in dirs.iter().filter_map(|dir| drive_format(&dir.found)) {
+        *counts.entry(drive.identity.deployment).or_default() += 1;
+    }
+    counts
+}
+
+/// Returns the deployment with the most drives, or `None` if no drive is formatted.
+pub(super) fn most_common_deployment(dirs: &[DriveDir]) -> Option<DeploymentId> {
+    let counts = count_deployments(dirs).into_iter();
+    counts.max_by_key(|(_, count)| *count).map(|(id, _)| id)
+}
+
+/// Fails if two deployments have half of the drives each: either could start read-only.
+pub(super) fn check_unambiguous(dirs: &[DriveDir]) -> Result<(), DiscoveryError> {
+    let counts = count_deployments(dirs).into_iter();
+    let mut halves = counts.filter(|(_, count)| 2 * count == dirs.len());
+    match (halves.next(), halves.next()) {
+        (Some((one, _)), Some((other, _))) => Err(DiscoveryError::Ambiguous(one, other)),
+        _ => Ok(()),
+    }
+}
+
+/// Rejects a change of the erasure set size: different quorums could miss acknowledged writes.
+pub(super) fn check_set_sizes(
+    dirs: &[DriveDir],
+    deployment: DeploymentId,
+    sets: &[SetLayout<Endpoint>],
+) -> Result<(), DiscoveryError> {
+    for dir in dirs {
+        let drive = drive_format(&dir.found).filter(|d| d.identity.deployment == deployment);
+        let Some(drive) = drive else { continue };
+        let set_id = (drive.identity.pool, drive.identity.set);
+        let own = sets.iter().find(|set| set.id == set_id);
+        let set = own.or_else(|| sets.get(dir.set));
+        let (formatted, configured) = (drive.geometry.drives(), set.map(|set| set.drives.len()));
+        if let Some(configured) = configured.filter(|configured| *configured != formatted) {
+            return Err(DiscoveryError::SetSize {
+                path: dir.path.clone(),
+                formatted,
+                configured,
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Offline reason for an empty directory that has not been formatted yet.
+pub(crate) const EMPTY_DIR: &str = "the directory is empty";
+/// Offline reason for an empty directory that should be a mount point.
+pub(crate) const MOUNT_MISSING: &str =
+    "mount is missing: the directory is empty, and other drives of this node are mount points";
+
+/// Matches directories to the drive positions of an existing deployment, and rejects the rest.
+///
+/// A drive is accepted at any path on its own node, but only once. An empty directory is accepted
+/// as a replacement if its position is free.
+pub(super) fn assign_positions(
+    dirs: &mut [DriveDir],
+    deployment: DeploymentId,
+    sets: &[SetLayout<Endpoint>],
+    node_id: NodeId,
+) {
+    let position_of = |drive: &DriveFormat| find_position(sets, &drive.identity);
+    let mounts = has_mounts(dirs);
+    // Of two copies of a drive, prefer the one at the configured path.
+    let mut order: Vec<&mut DriveDir> = dirs.iter_mut().collect();
+    let is_in_place = |dir: &DriveDir| {
+        drive_format(&dir.found).and_then(position_of) == Some((dir.set, dir.index))
+    };
+    order.sort_by_key(|dir| !is_in_place(dir));
+    let mut taken: BTreeMap<(usize, usize), PathBuf> = BTreeMap::new();
+    for dir in &mut order {
+        let Some(drive) = drive_format(&dir.found) else {
+            continue;
+        };
+        if drive.identity.deployment != deployment {
+            dir.reject("drive belongs to another deployment");
+            continue;
+        }
+        let Some(pos) = position_of(drive) else {
+            dir.reject("drive belongs to an erasure set that is not configured");
+            continue;
+        };
+        let configured = sets.get(pos.0).and_then(|set| set.drives.get(pos.1));
+        let node = configured.map_or(node_id, |endpoint| endpoint.node);
+        if let Some(other) = taken.get(&pos) {
+            dir.reject(occupied_reason(other));
+        } else if node != node_id {
+            dir.reject(format!("drive belongs to node {node}"));
+        } else {
+            taken.insert(pos, dir.path.clone());
+        }
+    }
+    for dir in order {
+        match (&dir.found, taken.get(&(dir.set, dir.index))) {
+            (PathState::Formatted(_) | PathState::ReadOnly(_), _) => {}
+            (PathState::Empty { .. }, Some(other)) => dir.reject(occupied_reason(other)),
+            (PathState::Empty { mounted: false }, _) if mounts => dir.reject(MOUNT_MISSING),
+            (PathState::Empty { .. }, None) => {}
+            (PathState::TooNew(_, id), _) if *id != deployment => {
+                dir.reject("drive belongs to another deployment");
+            }
+            (other, _) => dir.reject(other.to_string()),
+        }
+    }
+}
+
+/// Returns the offline reason for a directory whose position is occupied by `other`.
+fn occupied_reason(other: &Path) -> String {
+    format!("{} already occupies this drive position", other.display())
+}
+
+/// Checks that every set of `pools` has enough usable drives for reads. For single nodes only.
+pub(super) fn check_read_quorum(
+    dirs: &[DriveDir],
+    sets: &[SetLayout<Endpoint>],
+    pools: &BTreeSet<u16>,
+) -> Result<(), DiscoveryError> {
+    let sets = sets.iter().enumerate();
+    for (number, set) in sets.filter(|(_, set)| pools.contains(&set.id.0)) {
+        let geometry = set.classes.standard;
+        let needed = geometry.read_quorum().max(geometry.data());
+        let usable = |dir: &&DriveDir| {
+            let drive = drive_format(&dir.found).filter(|_| dir.rejection.is_none());
+            drive.is_some_and(|drive| (drive.identity.pool, drive.identity.set) == set.id)
+        };
+        let count = dirs.iter().filter(usable).count();
+        if count < needed {
+            let members = || dirs.iter().filter(|dir| dir.set == number);
+            return Err(DiscoveryError::TooFewDrives {
+                pool: set.id.0,
+                set: set.id.1,
+                usable: count,
+                drives: members().count(),
+                needed,
+                reason: members()
+                    .find(|dir| !usable(dir))
+                    .map_or_else(String::new, DriveDir::describe_problem),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a cluster node has at least one usable drive. It cannot check quorums by itself.
+pub(super) fn check_any_usable(dirs: &[DriveDir]) -> Result<(), DiscoveryError> {
+    match dirs.first() {
+        Some(first) if dirs.iter().all(|dir| dir.rejection.is_some()) => {
+            Err(DiscoveryError::NoDrive {
+                drives: dirs.len(),
+                reason: first.describe_problem(),
+            })
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drive::{FormatLevel, TooNew};
+
+    use super::*;
+
+    #[test]
+    fn too_new_check_skips_drives_of_other_deployments() {
+        let id = |byte: u8| DeploymentId::from_bytes([byte; 16]);
+        let error = TooNew::check(FormatLevel(2), FormatLevel(1)).unwrap_err();
+        let dirs = [1u8, 2, 2, 3].map(|byte| DriveDir {
+            path: byte.to_string().into(),
+            pool: 0,
+            set: 0,
+            index: 0,
+            found: PathState::TooNew(error, id(byte)),
+            unused: None,
+            partly_formatted: false,
+            fs_problem: None,
+            has_mount_marker: false,
+            rejection: None,
+        });
+        for (recorded, own) in [(None, "2"), (Some(id(3)), "3")] {
+            let Err(DiscoveryError::Unusable { path, .. }) = check_not_too_new(&dirs, recorded)
+            else {
+                panic!("a too-new drive was accepted");
+            };
+            assert_eq!(path, Path::new(own));
+        }
+    }
+}

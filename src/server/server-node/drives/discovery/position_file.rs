@@ -1,0 +1,78 @@
+//! Stores this node's Raft position beside its deployment record (decision 0075).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::{fs, io};
+
+use cluster_state::{PositionStore, RaftPosition};
+use futures_util::future::BoxFuture;
+use tokio::task::spawn_blocking;
+
+use crate::drives::discovery::Topology;
+use crate::drives::discovery::deployment_record::write_json;
+
+struct PositionFile {
+    path: PathBuf,
+    /// Whether the last write failed, so that a series of failures is logged once.
+    is_failing: Arc<AtomicBool>,
+}
+
+impl PositionStore for PositionFile {
+    fn load(&self) -> RaftPosition {
+        serde_json::from_slice(&fs::read(&self.path).unwrap_or_default()).unwrap_or_default()
+    }
+
+    fn store(&self, position: RaftPosition) -> BoxFuture<'static, bool> {
+        let (path, is_failing) = (self.path.clone(), Arc::clone(&self.is_failing));
+        let write = move || {
+            let written = write_json(&path, &position);
+            if !is_failing.swap(written.is_err(), Ordering::Relaxed)
+                && let Err(error) = &written
+            {
+                tracing::warn!(
+                    path = %path.display(),
+                    %error,
+                    "failed to record the Raft position; outdated drives may go undetected"
+                );
+            }
+            written.is_ok() || !path.exists() || remove(&path).is_ok()
+        };
+        Box::pin(async move { spawn_blocking(write).await.unwrap_or(false) })
+    }
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    fs::remove_file(path)?;
+    fs::File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+impl Topology {
+    /// Names the node as well, because nodes may share a state directory or a copy of one.
+    fn position_path(&self) -> Option<PathBuf> {
+        let name = format!(
+            "raft-position-{}-{}.json",
+            self.deployment,
+            self.node_id.as_u64()
+        );
+        Some(self.record_dir.as_ref()?.join(name))
+    }
+
+    /// Returns the store for the Raft position, unless this node has no directory for it.
+    pub fn position_store(&self) -> Option<Arc<dyn PositionStore>> {
+        Some(Arc::new(PositionFile {
+            path: self.position_path()?,
+            is_failing: Arc::default(),
+        }))
+    }
+
+    /// Removes the recorded position, after an operator has chosen which copy to continue from.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the file exists and cannot be removed.
+    pub fn reset_position(&self) -> io::Result<()> {
+        let path = self.position_path().filter(|path| path.exists());
+        path.as_deref().map_or(Ok(()), remove)
+    }
+}

@@ -1,0 +1,171 @@
+//! Stores the cluster secret as Shamir shares on a node's drives (decisions 0003 and 0020).
+//!
+//! A share file is `share ‖ … ‖ checksum (32)`. It holds several shares during redistribution.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use cluster_state::{ClusterState, Share, State};
+use drive::{BootstrapFile, Drive, DriveFormat};
+use futures_util::future::BoxFuture;
+use tokio::task::spawn_blocking;
+use types::DeploymentId;
+
+use crate::drives::discovery::{SecretLocation, Topology, bootstrap_files};
+use crate::drives::drive_handle::DriveHandle;
+
+fn checksum(deployment: DeploymentId, shares: &[u8]) -> [u8; 32] {
+    let all = [&deployment.to_bytes()[..], shares].concat();
+    blake3::derive_key("sarsen shares v1", &all)
+}
+
+fn encode_file(deployment: DeploymentId, shares: &[Share]) -> Vec<u8> {
+    let shares: Vec<u8> = shares.iter().flat_map(Share::encode).collect();
+    [&shares[..], &checksum(deployment, &shares)].concat()
+}
+
+/// Reads the shares at `path`. Returns none if the file is damaged or from another deployment.
+fn read_shares(deployment: DeploymentId, path: &Path) -> Vec<Share> {
+    let file = BootstrapFile::SecretShare
+        .read(path)
+        .ok()
+        .flatten()
+        .unwrap_or_default();
+    let valid = file.split_last_chunk();
+    let valid = valid.filter(|(shares, sum)| checksum(deployment, shares) == **sum);
+    let shares = valid.map_or(&[][..], |(shares, _)| shares);
+    let shares = shares.chunks(Share::LEN).filter_map(Share::decode);
+    shares.collect()
+}
+
+/// Reads the shares of a drive that is not open yet.
+pub(super) fn read_from_drive(path: &Path, drive: &DriveFormat) -> Vec<Share> {
+    read_shares(drive.identity.deployment, path)
+}
+
+fn write(deployment: DeploymentId, path: &Path, shares: &[Share]) -> bool {
+    let file = (!shares.is_empty()).then(|| encode_file(deployment, shares));
+    bootstrap_files::write(BootstrapFile::SecretShare, path, &file.unwrap_or_default())
+}
+
+/// Returns the number of shares needed to reconstruct the secret: half of the drives, the fewest
+/// that can read objects at any parity.
+fn threshold(drives: usize) -> u8 {
+    u8::try_from(drives.div_ceil(2)).unwrap_or(u8::MAX)
+}
+
+/// Returns the local drives that should hold shares.
+///
+/// Pending and decommissioned pools may be left out at the next start, so they are used only if
+/// there are no others.
+pub(super) fn share_holders(topology: &Topology, state: &State) -> Vec<Arc<DriveHandle>> {
+    let known: BTreeSet<u16> = state.assignments.keys().map(|(pool, ..)| *pool).collect();
+    let is_used = |pool| known.contains(&pool) && !state.pools.is_decommissioned(pool);
+    let local = topology.local_handles().cloned();
+    let (used, others): (Vec<_>, _) = local.partition(|handle| is_used(handle.identity().pool));
+    if used.is_empty() { others } else { used }
+}
+
+/// Redistributes the shares to match the current pools.
+pub fn update_shares<'a>(
+    topology: &'a Arc<Topology>,
+    cluster_state: &'a ClusterState,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let (holders, topology) = (
+            share_holders(topology, &cluster_state.view()),
+            Arc::clone(topology),
+        );
+        // A panic leaves the existing shares in place.
+        let _ = spawn_blocking(move || topology.distribute_shares(&holders)).await;
+    })
+}
+
+impl Topology {
+    /// Returns the share file for a new local drive, if the secret is stored in shares.
+    pub(crate) fn initial_share_file(&self, set: usize, index: usize) -> Option<Vec<u8>> {
+        let handle = self.handle(set, index)?;
+        let share = self.share_for(handle, &self.local_handles().cloned().collect::<Vec<_>>())?;
+        matches!(self.secret_location, SecretLocation::Shares)
+            .then(|| encode_file(self.deployment, &[share]))
+    }
+
+    fn share_for(&self, handle: &Arc<DriveHandle>, holders: &[Arc<DriveHandle>]) -> Option<Share> {
+        // Each pool yields the secret by itself, so that any other pool may be lost.
+        let pool = handle.identity().pool;
+        let pool_holders = || holders.iter().filter(|it| it.identity().pool == pool);
+        let index = pool_holders().position(|it| Arc::ptr_eq(it, handle))?;
+        Some(self.secret.share(index, threshold(pool_holders().count())))
+    }
+
+    /// Writes a share to each of `holders`. Returns whether all writes to open drives succeeded.
+    ///
+    /// Old shares are removed only once each of `holders` has its new one, because until then they
+    /// may be the only way to reconstruct the secret.
+    pub(super) fn distribute_shares(&self, holders: &[Arc<DriveHandle>]) -> bool {
+        let deployment = self.deployment;
+        let has_shares =
+            self.on_open_drives(|_| move |path: &Path| !read_shares(deployment, path).is_empty());
+        match (&self.secret_location, has_shares.contains(&Some(true))) {
+            (SecretLocation::Shares, true) => {}
+            (SecretLocation::Shares, false) => {
+                tracing::warn!("storing the cluster secret in shares on this node's drives");
+            }
+            (location, true) => {
+                tracing::warn!(%location, "drives still hold shares of the cluster secret; back up the secret, then \
+                     remove sarsen.share* from each drive");
+                return true;
+            }
+            (_, false) => return true,
+        }
+        let written = self.on_open_drives(|handle| {
+            let expected = self.share_for(handle, holders);
+            move |path: &Path| {
+                let held = read_shares(deployment, path);
+                let missing = expected.filter(|expected| !held.contains(expected));
+                missing.is_none_or(|expected| {
+                    write(deployment, path, &[held, vec![expected]].concat())
+                })
+            }
+        });
+        let mut handles = self.local_handles().zip(&written);
+        if handles.any(|(handle, written)| {
+            *written != Some(true) && self.share_for(handle, holders).is_some()
+        }) {
+            return !written.contains(&Some(false));
+        }
+        let cleared = self.on_open_drives(|handle| {
+            let expected = self.share_for(handle, holders);
+            move |path: &Path| {
+                read_shares(deployment, path) == expected.as_slice()
+                    || write(deployment, path, expected.as_slice())
+            }
+        });
+        !cleared.contains(&Some(false))
+    }
+
+    /// Warns on a new node that the cluster secret can be recovered from its drives alone.
+    pub(super) fn warn_if_secret_on_drives(&self) {
+        if !self.fresh || !matches!(self.secret_location, SecretLocation::Shares) {
+            return;
+        }
+        let drives_in = |pool| {
+            self.local_handles()
+                .filter(|it| it.identity().pool == pool)
+                .count()
+        };
+        let fewest = self
+            .local_handles()
+            .map(|handle| drives_in(handle.identity().pool))
+            .min();
+        let location = match threshold(fewest.unwrap_or(1)) {
+            1 => "in full on each drive".to_owned(),
+            needed => format!("in shares on the drives, any {needed} of which reveal it"),
+        };
+        tracing::warn!(
+            "the cluster secret is stored {location}; set SARSEN_STATE_DIR to keep it off the \
+             drives"
+        );
+    }
+}

@@ -1,0 +1,280 @@
+//! A stable handle to whichever drive currently occupies a position in an erasure set.
+
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+
+use bytes::Bytes;
+use drive::{
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Identity, LocalDrive, MetaWrite,
+    QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan,
+    ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
+};
+use parking_lot::RwLock;
+use server_config::Endpoint;
+use server_host::clock_ms;
+use server_telemetry::storage_trace::{DriveTracer, TracedReader};
+use types::{DataId, DeploymentId, DriveId, NodeId};
+
+use crate::drives::offline_drive::OfflineDrive;
+
+/// Placeholder ID for a drive that has not been identified yet.
+pub const UNKNOWN_DRIVE_ID: DriveId = DriveId::from_bytes([0; 16]);
+
+/// Builds the identity of a drive at the given position.
+pub fn identity_at(
+    deployment: DeploymentId,
+    (pool, set): (u16, u16),
+    index: usize,
+    drive: DriveId,
+) -> Identity {
+    Identity {
+        deployment,
+        drive,
+        pool,
+        set,
+        drive_index: u8::try_from(index).unwrap_or(u8::MAX),
+    }
+}
+
+/// A drive position in an erasure set, usable as a [`Drive`].
+///
+/// The drive behind the handle can be replaced at runtime. Each request goes to the drive that is
+/// attached when it starts, and completes on that drive.
+pub struct DriveHandle {
+    endpoint: Endpoint,
+    // Held only while a request is submitted, which never blocks.
+    backend: RwLock<Backend>,
+    reattachments: AtomicU64,
+    attached_at_ms: AtomicU64,
+    /// Traces the requests to a local drive. Set at the end of startup.
+    pub tracer: OnceLock<DriveTracer>,
+}
+
+/// The drive behind a handle.
+enum Backend {
+    Local(Arc<LocalDrive>),
+    /// An RPC client for a drive of another node.
+    Remote(Arc<dyn Drive>),
+    Offline(OfflineDrive),
+}
+
+impl Backend {
+    fn drive(&self) -> &dyn Drive {
+        match self {
+            Self::Local(drive) => &**drive,
+            Self::Remote(drive) => &**drive,
+            Self::Offline(drive) => drive,
+        }
+    }
+}
+
+impl DriveHandle {
+    /// Creates a handle without a drive. `identity` may contain [`UNKNOWN_DRIVE_ID`].
+    pub fn new_offline(endpoint: Endpoint, identity: Identity, reason: &str) -> Self {
+        Self::new(
+            endpoint,
+            Backend::Offline(OfflineDrive::new(identity, reason)),
+        )
+    }
+
+    /// Creates a handle for an open local drive.
+    pub(crate) fn new_local(endpoint: Endpoint, drive: LocalDrive) -> Self {
+        Self::new(endpoint, Backend::Local(Arc::new(drive)))
+    }
+
+    /// Creates a handle for a position on another node, which manages the actual drive.
+    pub(crate) fn new_remote(endpoint: Endpoint, drive: Arc<dyn Drive>) -> Self {
+        Self::new(endpoint, Backend::Remote(drive))
+    }
+
+    fn new(endpoint: Endpoint, backend: Backend) -> Self {
+        Self {
+            endpoint,
+            backend: RwLock::new(backend),
+            reattachments: AtomicU64::new(0),
+            attached_at_ms: AtomicU64::new(clock_ms()),
+            tracer: OnceLock::new(),
+        }
+    }
+
+    fn active_tracer(&self) -> Option<&DriveTracer> {
+        self.tracer.get().filter(|tracer| tracer.is_enabled())
+    }
+
+    /// Submits an operation to the current drive, and traces it as `name`.
+    fn call<T: 'static>(
+        &self,
+        name: &'static str,
+        op: impl FnOnce(&dyn Drive) -> DriveFuture<T>,
+    ) -> DriveFuture<T> {
+        let backend = self.backend.read();
+        match self.active_tracer() {
+            Some(tracer) => tracer.trace(name, Instant::now(), op(backend.drive())),
+            None => op(backend.drive()),
+        }
+    }
+
+    /// Returns the node that owns this position.
+    pub fn node(&self) -> NodeId {
+        self.endpoint.node
+    }
+
+    /// Returns the drive's path on its node.
+    pub fn path(&self) -> &Path {
+        &self.endpoint.path
+    }
+
+    /// Returns the attached local drive, if any.
+    ///
+    /// Do not keep the reference: the drive cannot be closed while it is held.
+    pub fn local(&self) -> Option<Arc<LocalDrive>> {
+        match &*self.backend.read() {
+            Backend::Local(drive) => Some(Arc::clone(drive)),
+            Backend::Remote(_) | Backend::Offline(_) => None,
+        }
+    }
+
+    /// Routes requests to `drive`, an RPC client for the owning node.
+    pub fn connect(&self, drive: Arc<dyn Drive>) {
+        *self.backend.write() = Backend::Remote(drive);
+    }
+
+    /// Attaches a local drive, which receives all further requests.
+    pub(crate) fn attach(&self, drive: LocalDrive) {
+        *self.backend.write() = Backend::Local(Arc::new(drive));
+        self.attached_at_ms.store(clock_ms(), Ordering::Relaxed);
+    }
+
+    /// Returns when the drive was attached, in milliseconds since the Unix epoch.
+    pub fn attached_at_ms(&self) -> u64 {
+        self.attached_at_ms.load(Ordering::Relaxed)
+    }
+
+    /// Attaches a returning or replacement drive, and counts the reattachment.
+    pub(crate) fn reattach(&self, drive: LocalDrive) {
+        self.attach(drive);
+        self.reattachments.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the number of reattachments since the process started.
+    pub fn reattachments(&self) -> u64 {
+        self.reattachments.load(Ordering::Relaxed)
+    }
+
+    /// Marks a local position offline and returns its drive. Dropping the drive may block.
+    pub(crate) fn detach(&self, reason: &str) -> Option<Arc<LocalDrive>> {
+        let mut backend = self.backend.write();
+        let offline = OfflineDrive::new(backend.drive().identity(), reason);
+        match std::mem::replace(&mut *backend, Backend::Offline(offline)) {
+            Backend::Local(drive) => Some(drive),
+            Backend::Remote(_) | Backend::Offline(_) => None,
+        }
+    }
+
+    /// Logs `error`, detaches the drive and closes it in the background.
+    pub fn mark_offline(&self, error: &str) {
+        tracing::error!(path = %self.path().display(), error, "drive is offline");
+        if let Some(drive) = self.detach(error) {
+            close_in_background(drive);
+        }
+    }
+}
+
+impl Drive for DriveHandle {
+    fn endpoint(&self) -> String {
+        let address = match &*self.backend.read() {
+            Backend::Remote(drive) => drive.endpoint(),
+            Backend::Local(_) | Backend::Offline(_) => String::new(),
+        };
+        format!("{address}{}", self.path().display())
+    }
+
+    fn identity(&self) -> Identity {
+        self.backend.read().drive().identity()
+    }
+
+    fn status(&self) -> Status {
+        self.backend.read().drive().status()
+    }
+
+    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
+        self.call("storage.Commit", |drive| drive.commit(commit))
+    }
+
+    fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
+        self.call("storage.Rows", |drive| drive.read_records(request))
+    }
+
+    fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
+        self.call("storage.Scan", |drive| drive.scan(scan))
+    }
+
+    fn scan_above(&self, scan: Scan, marks: Arc<drive::HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.call("storage.Scan", |drive| drive.scan_above(scan, marks))
+    }
+
+    fn heal_watermarks(&self) -> DriveFuture<drive::HealWatermarks> {
+        self.backend.read().drive().heal_watermarks()
+    }
+
+    fn mark_committed(&self, marks: WatermarkUpdate) {
+        self.backend.read().drive().mark_committed(marks);
+    }
+
+    fn discard(&self, discard: Discard) -> DriveFuture<()> {
+        self.call("storage.Discard", |drive| drive.discard(discard))
+    }
+
+    fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
+        self.call("storage.WriteQueue", |drive| drive.write_queue(write))
+    }
+
+    fn scan_queue(&self, scan: QueueScan) -> DriveFuture<QueuePage> {
+        self.call("storage.ScanQueue", |drive| drive.scan_queue(scan))
+    }
+
+    fn read_queue(&self, read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
+        self.call("storage.ReadQueue", |drive| drive.read_queue(read))
+    }
+
+    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+        self.call("storage.Stage", |drive| drive.stage(data, record_key))
+    }
+
+    fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        self.call("storage.Unstage", |drive| drive.unstage(data))
+    }
+
+    fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
+        let reader = self.backend.read().drive().read_shards(files);
+        match self.active_tracer() {
+            Some(tracer) => Box::new(TracedReader(tracer.clone(), reader)),
+            None => reader,
+        }
+    }
+
+    fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()> {
+        self.call("storage.WriteMeta", |drive| drive.meta_write(writes))
+    }
+
+    fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
+        self.backend.read().drive().meta_scan(prefix)
+    }
+
+    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+        self.backend.read().drive().log_positions()
+    }
+}
+
+/// Drops a drive on a new thread, because closing may block. Drops it on the calling thread if
+/// spawning fails.
+pub(crate) fn close_in_background(drive: impl Send + 'static) {
+    drop(std::thread::Builder::new().spawn(move || drop(drive)));
+}
+
+/// Returns whether the drive responds. It may still be full, read-only or rebuilding.
+pub fn is_online(handle: &DriveHandle) -> bool {
+    !matches!(handle.status(), Status::Offline(_))
+}

@@ -1,0 +1,506 @@
+//! Prepares the cluster state at startup: drive assignments, the root credential and leases.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{
+    ClusterState, ClusterStateConfig, Command, CommandError, Credential, PoolChange,
+    PositionedDrive, ProposeError, State,
+};
+use drive::{Drive, Identity, LocalDrive, RebuildState, Status};
+use futures_util::future::BoxFuture;
+use server_config::Config;
+use types::StartId;
+
+use crate::drives::degraded::{drives_needed, open_cluster_state, prepare_read_only};
+use crate::drives::discovery::{
+    DiscoveryError, SetLayout, Topology, accept_stale_drive, has_fewer_pools, persist_pools, random,
+};
+use crate::drives::drive_handle::DriveHandle;
+use crate::drives::pool_capacity::initial_slot_owners;
+use crate::drives::status::drive_report;
+
+/// The node ID in a single-node deployment.
+pub const SINGLE_NODE_ID: u64 = 1;
+/// Why a drive of an abandoned pool stays offline.
+pub(crate) const ABANDONED_POOL_REASON: &str = "its pool was abandoned";
+/// Time limit for Raft to start accepting proposals.
+const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// An error in opening the cluster state or matching it to the drives.
+#[derive(Debug, thiserror::Error)]
+pub enum StateInitError {
+    /// The cluster state could not be opened.
+    #[error(transparent)]
+    ClusterState(#[from] cluster_state::Error),
+    /// A proposal that startup requires failed.
+    #[error("failed to update the cluster state during startup: {0}")]
+    Propose(#[from] ProposeError),
+    /// The number of erasure sets changed. Keys are hashed to sets, so some would not be found.
+    #[error(
+        "this deployment has {known} erasure sets, but the configured drives form {configured}"
+    )]
+    SetCountMismatch {
+        /// Sets of the deployment.
+        known: usize,
+        /// Sets in the drive arguments.
+        configured: usize,
+    },
+    /// A pool that may hold data is missing from the drive arguments.
+    #[error(
+        "pool {0} is in use, but none of its drives are in the configured directories: list it \
+         again, then decommission it or, if it is lost, run `sarsen admin decommission abandon`"
+    )]
+    PoolNotConfigured(u16),
+    /// A cluster node has no drive outside abandoned pools.
+    #[error(
+        "this node's pool was abandoned: remove it from the drive list of all nodes, and erase its drives before you add them again"
+    )]
+    Abandoned,
+    /// No original drive of a set remains. Starting would make its objects silently disappear.
+    #[error("pool {pool}, set {set}: none of the set's original drives is present")]
+    SetLost {
+        /// The pool, from 0.
+        pool: u16,
+        /// The set, from 0.
+        set: u16,
+    },
+    /// The cluster secret does not decrypt the cluster state.
+    #[error(
+        "the cluster secret in {0} does not decrypt the cluster state: it belongs to another \
+         deployment, or all copies of the state are damaged"
+    )]
+    SecretMismatch(String),
+    /// Too few drives are up to date to rebuild the others.
+    #[error(
+        "a majority of drives is missing acknowledged writes; reattach up-to-date drives, or \
+         accept possible data loss with `sarsen cluster-state recover --accept-stale-drives`"
+    )]
+    StaleDrives,
+    /// The only drive has no intact copy of a block of the cluster state.
+    #[error(
+        "the cluster state on the only drive is damaged: run `sarsen cluster-state recover \
+         --accept-stale-drives`"
+    )]
+    StateDamaged,
+    /// A write that startup requires failed.
+    #[error("a drive failed during startup: {0}")]
+    Drive(#[from] drive::Error),
+    /// A new pool was rejected, or the random number generator failed.
+    #[error(transparent)]
+    Discovery(#[from] DiscoveryError),
+}
+
+/// The cluster state of a single node, ready for serving.
+pub struct InitializedState {
+    /// The open cluster state.
+    pub cluster_state: Arc<ClusterState>,
+    /// The ID of this process, which holds all leases.
+    pub start: StartId,
+    /// The root credential, if this start generated it.
+    pub generated_root: Option<Credential>,
+    /// The root credential before this start.
+    pub previous_root: Option<Credential>,
+}
+
+/// Opens and prepares the cluster state of a single-node deployment.
+///
+/// # Errors
+///
+/// Fails if the cluster state cannot be opened or updated, or does not match the drives.
+pub fn init_single_node<'a>(
+    config: &'a Config,
+    topology: &'a Topology,
+) -> BoxFuture<'a, Result<InitializedState, StateInitError>> {
+    Box::pin(async move {
+        // Opening would wait for the drive to discard the damage, which a single drive never does.
+        if let [drive] = &topology.drives()[..]
+            && !cluster_state::can_read_records(drive.as_ref()).await
+            && let Err(drive::Error::Corrupt(_)) = drive.meta_scan(bytes::Bytes::new()).await
+        {
+            return Err(StateInitError::StateDamaged);
+        }
+        let settings = ClusterStateConfig {
+            added_drives: topology.added.clone(),
+            position_store: topology.position_store(),
+            has_removed_drives: has_fewer_pools(topology).await,
+            ..ClusterStateConfig::single_node(
+                topology.drives(),
+                topology.secret.clone(),
+                SINGLE_NODE_ID,
+            )
+        };
+        let cluster_state = open_cluster_state(topology, settings.clone()).await?;
+        match prepare(config, topology, Arc::clone(&cluster_state)).await {
+            // Drives that opened may still fail at their first write.
+            Err(_) if !cluster_state.is_detached() && drives_needed(topology) > 0 => {
+                cluster_state.close().await;
+                prepare(
+                    config,
+                    topology,
+                    open_cluster_state(topology, settings).await?,
+                )
+                .await
+            }
+            result => result,
+        }
+    })
+}
+
+/// Admits drives, applies the root credential and takes all leases, unless the state is read-only.
+async fn prepare(
+    config: &Config,
+    topology: &Topology,
+    cluster_state: Arc<ClusterState>,
+) -> Result<InitializedState, StateInitError> {
+    while let Err(error) = cluster_state.wait_ready(RAFT_READY_TIMEOUT).await {
+        if cluster_state.is_stalled() || !cluster_state.voters().eq(&[SINGLE_NODE_ID].into()) {
+            return Err(error.into());
+        }
+        tracing::warn!("waiting for the drives to store the cluster state");
+    }
+    let previous_root = cluster_state.logged_state().root;
+    let start = StartId::new(u64::from_be_bytes(random()?));
+    let mut generated_root = None;
+    if cluster_state.is_read_only() {
+        prepare_read_only(&cluster_state, topology)?;
+    } else {
+        register_drives(&cluster_state, topology).await?;
+        persist_pools(topology).await?;
+        generated_root = establish_root(config, &cluster_state).await?;
+        let grant = Command::GrantAllSlots {
+            node: SINGLE_NODE_ID,
+            incarnation: start.as_u64(),
+        };
+        cluster_state.propose(grant).await?;
+    }
+    Ok(InitializedState {
+        cluster_state,
+        start,
+        generated_root,
+        previous_root,
+    })
+}
+
+/// Adds the likely cause and remedy to an error from opening the cluster state.
+pub(crate) fn explain_open_error(
+    topology: &Topology,
+    error: cluster_state::Error,
+) -> StateInitError {
+    match error {
+        cluster_state::Error::WrongSecret => {
+            StateInitError::SecretMismatch(topology.secret_location.to_string())
+        }
+        cluster_state::Error::TooFewDrives if most_drives_rebuilding(topology) => {
+            StateInitError::StaleDrives
+        }
+        error => error.into(),
+    }
+}
+
+/// Returns whether most local drives are rebuilding, so that the local replica cannot be trusted.
+pub fn most_drives_rebuilding(topology: &Topology) -> bool {
+    2 * rebuilding_drives(topology).len() > topology.local_handles().count()
+}
+
+/// Initializes a new deployment, or activates new pools and admits drives that need a rebuild.
+pub(crate) async fn register_drives(
+    cluster_state: &ClusterState,
+    topology: &Topology,
+) -> Result<(), StateInitError> {
+    let state = cluster_state.view();
+    if state.deployment.is_empty() {
+        let drives = topology.open_drives();
+        let reports: Vec<_> = topology
+            .local_handles()
+            .map(|handle| drive_report(handle))
+            .collect();
+        cluster_state
+            .set_initial_format_level(&Default::default())
+            .await?;
+        cluster_state
+            .propose(Command::Bootstrap {
+                deployment: topology.deployment.to_string(),
+                drives: drives
+                    .iter()
+                    .map(|drive| drive_entry(&drive.identity()))
+                    .collect(),
+                slot_owners: initial_slot_owners(topology, &reports),
+            })
+            .await?;
+        // These remain from an interrupted first start. No data exists, so they need no rebuild.
+        for drive in rebuilding_drives(topology) {
+            drive.set_rebuild_state(RebuildState::InSync).await?;
+        }
+        return Ok(());
+    }
+    let added = check_pools(&state, topology)?;
+    if !added.is_empty() {
+        activate_pools(cluster_state, topology, &added).await?;
+    }
+    admit(cluster_state, topology).await?;
+    Ok(())
+}
+
+/// Checks the configured pools against the cluster state, and returns the new ones.
+///
+/// Only decommissioned pools may be omitted. A pool is new if it is unknown, or if it has the
+/// number of a decommissioned pool but none of its drives.
+///
+/// # Errors
+///
+/// Fails if a pool in use is missing or does not match its configuration.
+pub fn check_pools(state: &State, topology: &Topology) -> Result<BTreeSet<u16>, StateInitError> {
+    let known = state.assignments.keys().map(|(pool, set, _)| (*pool, *set));
+    let known: BTreeSet<(u16, u16)> = known.collect();
+    let configured: BTreeSet<(u16, u16)> = topology.sets.iter().map(|set| set.id).collect();
+    let is_known =
+        |handle: &Arc<DriveHandle>| matching_assignment(state, &handle.identity()).is_some();
+    let is_replaced = |set: &&SetLayout<Arc<DriveHandle>>| {
+        set.drives.iter().any(|handle| handle.local().is_some()) && !set.drives.iter().any(is_known)
+    };
+    let mut added = BTreeSet::new();
+    for pool in configured.iter().map(|(pool, _)| *pool) {
+        let sets = || topology.sets.iter().filter(|set| set.id.0 == pool);
+        let exists = known.iter().any(|(known, _)| *known == pool);
+        // Only a single node can decide this, because remote drives are not identified yet.
+        let is_new = || state.pools.is_decommissioned(pool) && sets().all(|set| is_replaced(&set));
+        if !exists || topology.is_single_node() && is_new() {
+            added.insert(pool);
+        } else if let Some(lost) = sets()
+            .find(is_replaced)
+            .filter(|_| topology.is_single_node())
+        {
+            let (pool, set) = lost.id;
+            return Err(StateInitError::SetLost { pool, set });
+        }
+    }
+    let is_configured = |pool: u16| configured.iter().any(|(configured, _)| *configured == pool);
+    let mut pools = known.iter().map(|(pool, _)| *pool);
+    if let Some(pool) =
+        pools.find(|pool| !is_configured(*pool) && !state.pools.is_decommissioned(*pool))
+    {
+        return Err(StateInitError::PoolNotConfigured(pool));
+    }
+    let active_sets = |sets: &BTreeSet<(u16, u16)>| -> BTreeSet<(u16, u16)> {
+        let is_active = |(pool, _): &&(u16, u16)| {
+            !added.contains(pool) && !state.pools.is_decommissioned(*pool)
+        };
+        sets.iter().filter(is_active).copied().collect()
+    };
+    match active_sets(&known) == active_sets(&configured) {
+        true => Ok(added),
+        false => Err(StateInitError::SetCountMismatch {
+            known: known.len(),
+            configured: configured.len(),
+        }),
+    }
+}
+
+/// Activates new pools. Safe to repeat after an interrupted start, as they store nothing until
+/// then.
+async fn activate_pools(
+    cluster_state: &ClusterState,
+    topology: &Topology,
+    added: &BTreeSet<u16>,
+) -> Result<(), StateInitError> {
+    let mut drives = topology.open_drives();
+    drives.retain(|drive| added.contains(&drive.identity().pool));
+    for drive in drives
+        .iter()
+        .filter(|drive| drive.status() == Status::Rebuilding)
+    {
+        drive.set_rebuild_state(RebuildState::InSync).await?;
+    }
+    let is_used = |drive: &Arc<LocalDrive>| !topology.added.contains(&drive.identity().drive);
+    let used = drives.iter().any(is_used);
+    let drives = drives.iter().map(|drive| drive_entry(&drive.identity()));
+    let drives: Vec<PositionedDrive> = drives.collect();
+    tracing::warn!(drives = drives.len(), may_hold_data = used, "adding pool");
+    let change = PoolChange::Expand { drives, used };
+    cluster_state.propose(Command::Pools(change)).await?;
+    Ok(())
+}
+
+/// Assigns up-to-date drives to positions that a restore from backup left without a drive ID.
+async fn claim_positions(
+    cluster_state: &ClusterState,
+    topology: &Topology,
+) -> Result<(), StateInitError> {
+    for drive in topology.open_drives() {
+        let (entry, view) = (drive_entry(&drive.identity()), cluster_state.view());
+        let assigned = view.assignments.get(&(entry.pool, entry.set, entry.index));
+        let unknown = assigned.is_some_and(|assigned| assigned.drive.is_empty());
+        if unknown && drive.rebuild_state() == RebuildState::InSync {
+            cluster_state
+                .propose(Command::ActivateDrive { drive: entry })
+                .await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns the assignment at a drive's position, unless it names another drive. After a restore,
+/// assignments have no drive ID and match any drive.
+fn matching_assignment<'s>(
+    state: &'s State,
+    identity: &Identity,
+) -> Option<&'s cluster_state::DriveAssignment> {
+    let assigned = state
+        .assignments
+        .get(&(identity.pool, identity.set, identity.drive_index));
+    assigned.filter(|assigned| {
+        assigned.drive.is_empty() || assigned.drive == identity.drive.to_string()
+    })
+}
+
+/// Returns whether an operator accepted this drive with `--accept-stale-drives`.
+pub fn is_accepted_stale(state: &State, identity: &Identity) -> bool {
+    matching_assignment(state, identity).is_some_and(|assigned| assigned.accept_stale)
+}
+
+/// Activates the drives that an operator accepted. The acceptance is also consumed for offline
+/// drives, which could lose further writes.
+async fn activate_accepted_drives(
+    cluster_state: &ClusterState,
+    topology: &Topology,
+) -> Result<(), StateInitError> {
+    for handle in topology.local_handles() {
+        let (identity, view) = (handle.identity(), cluster_state.view());
+        let assigned = view
+            .assignments
+            .get(&(identity.pool, identity.set, identity.drive_index));
+        let Some(assigned) = assigned.filter(|assigned| assigned.accept_stale) else {
+            continue;
+        };
+        if let Some(drive) = handle
+            .local()
+            .filter(|_| is_accepted_stale(&view, &identity))
+            && let Err(error) = accept_stale_drive(&drive).await
+        {
+            tracing::error!(path = %handle.endpoint(), %error, "failed to accept stale drive");
+        }
+        let drive = assigned.drive.clone();
+        let entry = PositionedDrive {
+            drive,
+            ..drive_entry(&identity)
+        };
+        cluster_state
+            .propose(Command::ActivateDrive { drive: entry })
+            .await?;
+    }
+    Ok(())
+}
+
+/// Admits the local drives that need a rebuild, and returns them. Skips pending pools.
+///
+/// A drive that was already rebuilding is admitted again, because it may have lost fences. Each
+/// admission starts a new membership epoch for its set.
+///
+/// # Errors
+///
+/// Fails if the drives cannot be admitted safely, or the cluster state cannot be updated.
+pub fn admit<'a>(
+    cluster_state: &'a ClusterState,
+    topology: &'a Topology,
+) -> BoxFuture<'a, Result<Vec<Arc<DriveHandle>>, StateInitError>> {
+    Box::pin(async move {
+        activate_accepted_drives(cluster_state, topology).await?;
+        claim_positions(cluster_state, topology).await?;
+        let mut admitted = Vec::new();
+        for handle in topology.local_handles() {
+            let Some(drive) = handle.local() else {
+                continue;
+            };
+            let (entry, view) = (drive_entry(&drive.identity()), cluster_state.view());
+            if view.is_abandoned(entry.pool) || view.pools.abandoned_drives.contains(&entry.drive) {
+                drop(drive);
+                handle.mark_offline(ABANDONED_POOL_REASON);
+                continue;
+            }
+            if is_quorum_member(&view, &drive) || !view.has_pool(entry.pool) {
+                continue;
+            }
+            if let Err(error) = drive.set_rebuild_state(RebuildState::Rebuilding).await {
+                drop(drive);
+                handle.mark_offline(&error.to_string());
+                continue;
+            }
+            tracing::warn!(
+                path = %handle.endpoint(),
+                "admitting drive; it counts toward quorum after a rebuild"
+            );
+            cluster_state
+                .propose(Command::AdmitDrive { drive: entry })
+                .await?;
+            admitted.push(Arc::clone(handle));
+        }
+        Ok(admitted)
+    })
+}
+
+/// Returns whether both the drive and the cluster state record that it counts toward quorum.
+pub(crate) fn is_quorum_member(state: &State, drive: &LocalDrive) -> bool {
+    let entry = drive_entry(&drive.identity());
+    let assigned = state.assignments.get(&(entry.pool, entry.set, entry.index));
+    drive.rebuild_state() == RebuildState::InSync
+        && assigned.is_some_and(|assigned| assigned.in_quorum && assigned.drive == entry.drive)
+}
+
+/// Returns the local drives that are being rebuilt.
+pub fn rebuilding_drives(topology: &Topology) -> Vec<Arc<LocalDrive>> {
+    let mut local = topology.open_drives();
+    local.retain(|drive| drive.status() == Status::Rebuilding);
+    local
+}
+
+/// Converts a drive's identity to the form used in cluster state commands.
+pub(crate) fn drive_entry(identity: &Identity) -> PositionedDrive {
+    PositionedDrive {
+        pool: identity.pool,
+        set: identity.set,
+        index: identity.drive_index,
+        drive: identity.drive.to_string(),
+    }
+}
+
+/// Returns the root credential in this node's environment.
+pub fn configured_root(config: &Config) -> Option<Credential> {
+    config.root.as_ref().map(|root| Credential {
+        access_key: root.access_key.clone(),
+        secret_key: root.secret_key.expose().to_owned(),
+    })
+}
+
+/// Presents the configured credential to the cluster. If there is neither a configured nor a
+/// stored one, generates a credential and returns it.
+///
+/// # Errors
+///
+/// Fails if a credential cannot be generated, or the cluster state cannot be updated.
+pub fn establish_root<'a>(
+    config: &'a Config,
+    cluster_state: &'a ClusterState,
+) -> BoxFuture<'a, Result<Option<Credential>, StateInitError>> {
+    Box::pin(async move {
+        if let Some(credential) = configured_root(config) {
+            return match cluster_state.present_root(credential).await {
+                // The running node logs why the credential is not in effect.
+                Ok(_) | Err(ProposeError::Rejected(CommandError::NameTaken)) => Ok(None),
+                Err(error) => Err(error.into()),
+            };
+        }
+        if cluster_state.view().root.is_some() {
+            return Ok(None);
+        }
+        let generated = Credential::random().map_err(|_| DiscoveryError::Randomness)?;
+        let command = Command::SetRoot {
+            credential: generated.clone(),
+            from_environment: false,
+            replaces: None,
+        };
+        cluster_state.propose(command).await?;
+        Ok(Some(generated))
+    })
+}

@@ -1,0 +1,103 @@
+//! Builds and interprets the drive status that nodes gossip.
+
+use drive::{Drive, Stats, Status};
+use membership::NodeDriveStatus;
+use server_telemetry::health::SetHealth;
+use types::Geometry;
+
+use crate::drives::drive_handle::{DriveHandle, is_online};
+
+/// Reported states in which a drive counts toward quorum.
+const QUORUM_STATES: [&str; 3] = ["online", "full", "read-only"];
+/// Maximum characters of an offline reason, to keep gossip messages small.
+const REASON_LEN_MAX: usize = 160;
+
+/// Returns whether a drive counts toward quorum, according to its node.
+pub fn counts_toward_quorum(drive: &NodeDriveStatus) -> bool {
+    QUORUM_STATES.contains(&drive.state.as_str())
+}
+
+/// Returns the health of a set as the nodes that own its drives report it, whether or not this
+/// node can reach them. Ignores free space, and counts no drive as local.
+pub fn reported_health(
+    id: (u16, u16),
+    geometry: Geometry,
+    drives: &[NodeDriveStatus],
+) -> SetHealth {
+    let members = || drives.iter().filter(|drive| (drive.pool, drive.set) == id);
+    let count = |state: &str| members().filter(|drive| drive.state == state).count();
+    let healing = count("joining");
+    SetHealth {
+        id,
+        geometry,
+        online: members()
+            .filter(|drive| counts_toward_quorum(drive))
+            .count()
+            + healing,
+        local: 0,
+        healing,
+        local_healing: 0,
+        read_only: count("read-only"),
+        local_read_only: 0,
+        full: 0,
+        local_full: 0,
+    }
+}
+
+/// Returns the status of a local drive for gossip.
+pub fn drive_report(handle: &DriveHandle) -> NodeDriveStatus {
+    let (identity, status) = (handle.identity(), handle.status());
+    let reason = match &status {
+        Status::Offline(reason) => reason.chars().take(REASON_LEN_MAX).collect(),
+        _ => String::new(),
+    };
+    let state = match status {
+        Status::Online => "online",
+        Status::Rebuilding => "joining",
+        Status::ReadOnly => "read-only",
+        Status::Full => "full",
+        Status::Offline(_) => "offline",
+    };
+    let stats = handle.local().filter(|_| is_online(handle));
+    let stats = stats.map_or_else(Stats::default, |drive| drive.stats());
+    NodeDriveStatus {
+        pool: identity.pool,
+        set: identity.set,
+        index: identity.drive_index,
+        drive: identity.drive.to_string(),
+        state: state.to_owned(),
+        offline_reason: reason,
+        total: stats.disk_total,
+        free: stats.disk_free,
+        used: stats.entries > 0,
+        entries: stats.entries,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reported_drive_states_decide_read_and_write_quorum() {
+        let quorums = |pool: u16, states: &[&str]| {
+            let drive = |state: &&str| NodeDriveStatus {
+                state: (*state).to_owned(),
+                ..NodeDriveStatus::default()
+            };
+            let drives: Vec<NodeDriveStatus> = states.iter().map(drive).collect();
+            let set = reported_health((pool, 0), Geometry::new(2, 2).unwrap(), &drives);
+            (set.is_readable(), set.is_writable())
+        };
+        assert_eq!(quorums(0, &["online", "full", "joining"]), (true, true));
+        assert_eq!(
+            quorums(0, &["online", "online", "read-only"]),
+            (true, false)
+        );
+        assert_eq!(
+            quorums(0, &["online", "joining", "offline"]),
+            (false, false)
+        );
+        assert_eq!(quorums(1, &["online"; 4]), (false, false));
+    }
+}

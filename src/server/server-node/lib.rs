@@ -1,0 +1,31 @@
+//! The running node: its S3 service, settings reload, and background tasks such as rebuild
+//! tracking, rebalancing, bucket usage, key jobs and CA rotation.
+//!
+//! Start reading at [`local_node::LocalNode`].
+//!
+//! # Invariants
+//!
+//! - A single node runs the same code as a cluster, without a node admin client.
+//! - Every request to a peer has a time limit.
+
+pub mod bucket_usage;
+pub mod ca_rotation;
+pub mod cluster;
+pub mod drives;
+pub mod fault_tolerance;
+pub mod heal_jobs;
+pub mod keyring;
+pub mod local_node;
+pub mod maintenance_context;
+pub mod metrics_sampler;
+pub mod node_admin_client;
+mod node_faults;
+pub mod rate_limits;
+pub mod rebalance;
+pub mod rebuild;
+pub mod reloadable;
+pub mod replicator;
+pub mod root_credential;
+pub mod s3_service;
+pub mod status_log;
+pub mod streaming;

@@ -1,0 +1,577 @@
+//! The running node, as seen by health probes, metrics and admin requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::{HostDriveMetrics, HostMetrics};
+use admin_types::events::TargetStatus;
+use auth::Session;
+use cluster_state::{ClusterState, Credential, Lease};
+use drive::{Drive, Status};
+use futures_util::future::{BoxFuture, join_all};
+use http::HeaderMap;
+use iam::Iam;
+use kms::Keyring;
+use maintenance::MaintenanceStats;
+use membership::{Member, Membership, NodeDriveStatus, NodeHealStatus};
+use placement::StorageClasses;
+use proto::admin::{CanSpareRequest, LockedKey};
+use server_host::profile::Profiler;
+use server_host::shutdown::ServiceControl;
+use server_host::{device_counters, host_metrics};
+use server_http::listen::{Caller, to_client_connection};
+use server_http::tls::Certificates;
+use server_telemetry::health::{HealthView, Phase, RaftMargin, SetHealth, WriteBlocker};
+use server_telemetry::metrics::{
+    DriveSnapshot, EventSnapshot, HealSnapshot, MetricsSnapshot, PeerSnapshot, SampleBuffer,
+    ScanProgress, StateUsage,
+};
+use server_telemetry::router::MonitoredNode;
+use store::Store;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use types::{Geometry, NodeId};
+
+use crate::bucket_usage::UsageSnapshot;
+use crate::cluster::ServingStatus;
+use crate::cluster::node_ca::CaManager;
+use crate::drives::discovery::{SetLayout, Topology};
+use crate::drives::drive_handle::{DriveHandle, is_online};
+use crate::drives::status::drive_report;
+use crate::fault_tolerance::has_raft_drives;
+use crate::heal_jobs::HealJobs;
+use crate::node_admin_client::NodeAdminClient;
+use crate::rebuild::scan_progress;
+use crate::root_credential::mismatch_reason;
+use crate::streaming::EventSources;
+
+/// Time limit for a peer to report whether it depends on this node.
+const CAN_SPARE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest that a stopping node waits for healing.
+const SHUTDOWN_HEAL_TIMEOUT: Duration = Duration::from_secs(10);
+const HEAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Shared handles to the components of the running node.
+pub struct LocalNode {
+    /// Becomes true when shutdown begins.
+    pub draining: watch::Receiver<bool>,
+    /// The bound addresses of the S3 port.
+    pub listening: Vec<SocketAddr>,
+    /// The server certificates, if HTTPS is enabled.
+    pub certificates: Option<Arc<Certificates>>,
+    /// The erasure sets and their drives.
+    pub topology: Arc<Topology>,
+    /// The object store.
+    pub store: Arc<Store>,
+    /// This node's replica of the cluster state.
+    pub cluster_state: Arc<ClusterState>,
+    /// The CA of the node certificates.
+    pub node_ca: Arc<CaManager>,
+    /// Authenticates and authorizes requests.
+    pub iam: Arc<Iam>,
+    /// The master keys for server-side encryption.
+    pub keyring: Arc<Keyring>,
+    /// The outgoing bucket replication.
+    pub replicator: Arc<replication::Replicator>,
+    /// Whether every upload needs the default master key.
+    pub encrypts_by_default: bool,
+    /// The progress of heal scans and scrubs.
+    pub maintenance: Arc<MaintenanceStats>,
+    /// The latest bucket usage, summed here or fetched from the leader.
+    pub usage: watch::Receiver<UsageSnapshot>,
+    /// Freezes, restarts or stops this node.
+    pub control: Arc<ServiceControl>,
+    /// The root credential in this node's environment.
+    pub configured_root: Option<Credential>,
+    /// Takes CPU and memory profiles.
+    pub profiler: Profiler,
+    /// The metrics of the last day.
+    pub samples: SampleBuffer,
+    /// The heal jobs started through this node.
+    pub heal_jobs: HealJobs,
+    /// The sources of logs, traces and audit records.
+    pub sources: Arc<EventSources>,
+    /// `None` in a single-node deployment.
+    pub admin_client: Option<NodeAdminClient>,
+}
+
+/// Returns the start ID of each live node.
+fn live_processes(members: &Membership) -> BTreeMap<u64, u64> {
+    let process = |member: Member| (member.node.as_u64(), member.incarnation.as_u64());
+    members.live_members().map(process).collect()
+}
+
+/// Returns the drive reports of all live nodes.
+pub fn all_drives(
+    topology: &Topology,
+    admin_client: Option<&NodeAdminClient>,
+) -> Vec<NodeDriveStatus> {
+    let peers = admin_client
+        .into_iter()
+        .flat_map(NodeAdminClient::live_peers);
+    let remote = peers.flat_map(|member| member.status.drives);
+    let local = topology.local_handles().map(|handle| drive_report(handle));
+    local.chain(remote).collect()
+}
+
+/// The number of online drives that a node sees, and whether it has finished healing.
+pub type HealthSummary = (usize, bool);
+
+impl LocalNode {
+    /// Summarizes the cluster's health from this node's view.
+    pub fn health_summary(&self) -> HealthSummary {
+        let drives = self.topology.handles().filter(|handle| is_online(handle));
+        (drives.count(), self.is_locally_healed())
+    }
+
+    /// Returns whether the last heal scan found this node's keys healthy and no damage has appeared
+    /// since.
+    fn is_locally_healed(&self) -> bool {
+        // The maintenance statistics lag slightly, so check the store too.
+        self.maintenance.is_heal_complete()
+            && !self.store.healer().is_degraded()
+            && !self.cluster_state.is_read_only()
+    }
+
+    /// Whether no drive is being rebuilt and every live node found its keys healthy.
+    pub(crate) fn is_healed(&self, peers: &[Member]) -> bool {
+        self.is_locally_healed()
+            && !peers.iter().any(|peer| peer.status.heal.degraded)
+            && self.health().sets.iter().all(|set| set.healing == 0)
+    }
+
+    /// Returns local heal counters and the cluster-wide backlog. A scraper may query any node, and
+    /// one that just joined has no keys of its own.
+    fn heal_metrics(&self, peers: &[Member]) -> HealSnapshot {
+        let (counters, maintenance) = (self.store.counters(), &self.maintenance);
+        let all = peers.iter().map(|peer| peer.status.heal);
+        let all: Vec<NodeHealStatus> = all.chain([self.heal_status()]).collect();
+        let sum =
+            |field: fn(&NodeHealStatus) -> u64| all.iter().map(field).fold(0, u64::saturating_add);
+        HealSnapshot {
+            scanned: maintenance.scanned_keys() + maintenance.scrubbed_keys() + maintenance.hints(),
+            healed: counters.repaired_copies(),
+            failed: sum(|node| node.unhealed),
+            lost: sum(|node| node.lost),
+            undecidable: sum(|node| node.undecidable),
+            bad_shards: counters.bad_shards(),
+            reencoded: counters.reencoded_versions(),
+            scrubs: maintenance.scrubs(),
+            complete: self.is_healed(peers),
+            scan: self.scan_progress(),
+        }
+    }
+
+    fn event_metrics(&self) -> EventSnapshot {
+        let notifier = &self.sources.notifier;
+        EventSnapshot {
+            targets: notifier.status(&self.store),
+            listeners: notifier.listeners().count() as u64,
+            missed_by_listeners: notifier.listeners().missed_events(),
+        }
+    }
+
+    /// Returns the keys with writes in progress on this node.
+    pub fn locked_keys(&self) -> Vec<LockedKey> {
+        let locked = self.store.locked_keys().into_iter();
+        locked
+            .map(|(bucket, key, since)| LockedKey {
+                bucket: bucket.as_u64(),
+                key: key.as_str().to_owned(),
+                held_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
+            })
+            .collect()
+    }
+
+    /// Returns the newest usage snapshot of any node. A former leader may have a newer one than the
+    /// current leader.
+    pub fn newest_usage(&self) -> BoxFuture<'_, UsageSnapshot> {
+        Box::pin(async move {
+            let mut newest = self.usage.borrow().clone();
+            if let Some(admin_client) = &self.admin_client {
+                let fetch = |peer: Member| newest.fetch(admin_client, peer.node);
+                let fetched = join_all(admin_client.live_peers().map(fetch)).await;
+                for snapshot in fetched.into_iter().flatten() {
+                    if snapshot.is_newer_than(&newest) {
+                        newest = snapshot;
+                    }
+                }
+            }
+            newest
+        })
+    }
+
+    /// Returns the status of the notification targets on this node, after checking idle ones.
+    pub fn event_targets(&self) -> BoxFuture<'_, Vec<TargetStatus>> {
+        Box::pin(async move {
+            self.sources.notifier.refresh_states().await;
+            self.sources.notifier.status_with_rules(&self.store)
+        })
+    }
+
+    /// Returns a page of this node's sessions, starting after an access key.
+    pub fn sessions(&self, after: &str, only: Option<&str>) -> Vec<Session> {
+        self.iam
+            .sessions()
+            .page(after, only, self.cluster_state.now())
+    }
+
+    /// Returns the metrics of the host, local drives and scans.
+    pub fn host_metrics(&self) -> BoxFuture<'_, HostMetrics> {
+        Box::pin(async move {
+            let mut drives = BTreeMap::new();
+            let handles: Vec<&Arc<DriveHandle>> = self
+                .topology
+                .local_handles()
+                .filter(|handle| is_online(handle))
+                .collect();
+            for handle in handles {
+                let io = device_counters(handle.path().to_owned())
+                    .await
+                    .unwrap_or_default();
+                drives.insert(
+                    handle.path().display().to_string(),
+                    HostDriveMetrics {
+                        since_ms: handle.attached_at_ms(),
+                        io,
+                    },
+                );
+            }
+            let (maintenance, scan) = (&self.maintenance, self.scan_progress());
+            HostMetrics {
+                scrubs: maintenance.scrubs(),
+                objects_scanned: maintenance.scanned_keys() + maintenance.scrubbed_keys(),
+                heal_scan: (scan.scanned, scan.expected),
+                drives,
+                pings: self
+                    .admin_client
+                    .as_ref()
+                    .map(NodeAdminClient::pings)
+                    .unwrap_or_default(),
+                ..host_metrics()
+            }
+        })
+    }
+
+    fn scan_progress(&self) -> ScanProgress {
+        let admin_client = self.admin_client.as_ref();
+        scan_progress(&self.topology, &self.store, &self.maintenance, admin_client)
+    }
+
+    /// Returns the metrics of either the local or the remote drives. `peers` supplies remote
+    /// capacities.
+    pub(crate) fn drive_metrics(&self, is_local: bool, peers: &[Member]) -> Vec<DriveSnapshot> {
+        let reported = peers.iter().flat_map(|peer| &peer.status.drives);
+        let reported: BTreeMap<_, _> = reported
+            .map(|it| ((it.pool, it.set, it.index), (it.total, it.free)))
+            .collect();
+        let handle = |(handle, geometry): (&Arc<DriveHandle>, Geometry)| {
+            let stats = handle
+                .local()
+                .map(|local| local.stats())
+                .unwrap_or_default();
+            let (pos, online) = (handle.identity(), is_online(handle));
+            let reported = reported.get(&(pos.pool, pos.set, pos.drive_index)).copied();
+            let (total, free) = reported.unwrap_or((stats.disk_total, stats.disk_free));
+            // The capacity of an offline drive is unknown.
+            let space = |space| if online { space } else { 0 };
+            DriveSnapshot {
+                path: handle.path().display().to_string(),
+                position: (pos.pool, pos.set, pos.drive_index),
+                geometry,
+                online,
+                healing: handle.status() == Status::Rebuilding,
+                full: handle.status() == Status::Full,
+                read_latency: stats.read_latency,
+                write_latency: stats.write_latency,
+                queued_writes: stats.queue_depth,
+                total_bytes: space(total),
+                free_bytes: space(free),
+                free_inodes: space(stats.inodes_free),
+                timeouts: stats.timeouts,
+                errors: stats.corrupt_reads + stats.timeouts + handle.reattachments(),
+                batches: stats.batches,
+                repairs: stats.repairs,
+                reattachments: handle.reattachments(),
+            }
+        };
+        let handles = self.topology.sets.iter().flat_map(|set| {
+            let geometry = self.classes(set).standard;
+            set.drives.iter().map(move |handle| (handle, geometry))
+        });
+        handles
+            .filter(|(handle, _)| (handle.node() == self.topology.node_id) == is_local)
+            .map(handle)
+            .collect()
+    }
+
+    /// Returns a set's storage class geometries under the current settings.
+    pub fn classes(&self, set: &SetLayout<Arc<DriveHandle>>) -> StorageClasses {
+        self.store.classes(set.id.0).unwrap_or(set.classes)
+    }
+
+    /// Returns whether all sets use the default parity.
+    fn default_classes(&self) -> bool {
+        let is_default = |set: &SetLayout<Arc<DriveHandle>>| {
+            let counts = placement::drives_per_node(set.drives.iter().map(|handle| handle.node()));
+            let node_drives = counts.first().copied().unwrap_or(0);
+            let default =
+                StorageClasses::for_node_layout(set.drives.len(), node_drives, None, None);
+            default.is_ok_and(|default| default == self.classes(set))
+        };
+        self.topology.sets.iter().all(is_default)
+    }
+}
+
+impl LocalNode {
+    /// Returns whether this node could read and write without `node`: enough drives would remain,
+    /// and enough shards of every object committed here.
+    pub fn can_spare(&self, node: NodeId) -> bool {
+        let is_on_node = |set: usize, index: usize| {
+            let handle = self.topology.handle(set, index);
+            handle.is_some_and(|handle| handle.node() == node)
+        };
+        self.health_for(node).can_spare_node() && !self.store.healer().depends_on_drives(is_on_node)
+    }
+
+    /// Delays shutdown, for up to `wait`, until healing has written the shards that peers need to
+    /// do without this node. Does not wait if too few drives would remain anyway.
+    pub fn wait_until_unneeded(&self, wait: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let waiting = async {
+                while self.health().can_spare_node()
+                    && (self.store.healer().has_under_replicated() || self.is_needed().await)
+                {
+                    sleep(HEAL_POLL_INTERVAL).await;
+                }
+            };
+            if timeout(wait.min(SHUTDOWN_HEAL_TIMEOUT), waiting)
+                .await
+                .is_err()
+            {
+                tracing::warn!(
+                    "stopping before healing is complete; some objects may be unavailable until \
+                     this node is back"
+                );
+            }
+        })
+    }
+
+    /// Whether every slot is leased to a live process.
+    pub(crate) fn all_slots_leased(&self) -> bool {
+        self.admin_client.as_ref().is_none_or(|admin_client| {
+            let live = live_processes(admin_client.members());
+            let is_held = |lease: &Lease| live.get(&lease.node) == Some(&lease.incarnation);
+            self.cluster_state.view().leases.iter().all(is_held)
+        })
+    }
+
+    /// Returns whether the Raft majority would survive without `node`.
+    fn raft_margin(&self, members: &Membership, node: NodeId) -> RaftMargin {
+        let voters = self.cluster_state.voters();
+        let with_drives = members
+            .live_members()
+            .filter(|member| !member.status.lacks_drives);
+        let with_drives: BTreeSet<u64> = with_drives.map(|member| member.node.as_u64()).collect();
+        let alive = voters.intersection(&with_drives);
+        let peers = alive.clone().filter(|voter| **voter != node.as_u64());
+        let all_leased = self.all_slots_leased();
+        RaftMargin::classify(voters.len(), alive.count(), peers.count(), all_leased)
+    }
+
+    /// Returns a condition other than drive health that blocks writes through this node.
+    fn write_blocker(&self) -> Option<WriteBlocker> {
+        if *self.control.frozen().borrow() {
+            Some(WriteBlocker::Frozen)
+        } else if self.iam.check_staleness().is_err() {
+            Some(WriteBlocker::Isolated)
+        } else if self.cluster_state.is_stalled() || !has_raft_drives(self) {
+            Some(WriteBlocker::NoRaftQuorum)
+        } else if self.encrypts_by_default && self.keyring.health().last_error.is_some() {
+            Some(WriteBlocker::KeyUnavailable)
+        } else {
+            None
+        }
+    }
+
+    /// Returns this node's view of health, counting the drives of `node` as local.
+    pub fn health_for(&self, node: NodeId) -> HealthView {
+        let members = self.admin_client.as_ref().map(NodeAdminClient::members);
+        let is_drained = self
+            .cluster_state
+            .view()
+            .rollouts
+            .drained
+            .contains(&self.cluster_state.node());
+        let phase = if *self.draining.borrow() || is_drained {
+            Phase::Draining
+        } else if !self.self_check().is_ready() {
+            Phase::Faulty
+        } else {
+            Phase::Serving
+        };
+        let set = |set: &SetLayout<Arc<DriveHandle>>| {
+            let count = |test: &dyn Fn(&DriveHandle) -> bool| {
+                set.drives.iter().filter(|handle| test(handle)).count()
+            };
+            let is_local = |handle: &DriveHandle| handle.node() == node && is_online(handle);
+            SetHealth {
+                id: set.id,
+                geometry: self.classes(set).standard,
+                online: count(&is_online),
+                local: count(&is_local),
+                healing: count(&|handle| handle.status() == Status::Rebuilding),
+                local_healing: count(&|handle| {
+                    is_local(handle) && handle.status() == Status::Rebuilding
+                }),
+                read_only: count(&|handle| handle.status() == Status::ReadOnly),
+                local_read_only: count(&|handle| {
+                    is_local(handle) && handle.status() == Status::ReadOnly
+                }),
+                full: count(&|handle| handle.status() == Status::Full),
+                local_full: count(&|handle| is_local(handle) && handle.status() == Status::Full),
+            }
+        };
+        let used = self.topology.sets.iter();
+        let used = used.filter(|set| self.store.is_pool_in_use(set.id.0));
+        HealthView {
+            phase,
+            sets: used.map(set).collect(),
+            raft_margin: members
+                .map_or(RaftMargin::Spare, |members| self.raft_margin(members, node)),
+            may_be_partitioned: members.is_some()
+                && self.cluster_state.is_stalled()
+                && !self.cluster_state.is_read_only(),
+            blocker: self.write_blocker(),
+            default_classes: self.default_classes(),
+        }
+    }
+}
+
+impl MonitoredNode for LocalNode {
+    fn health(&self) -> HealthView {
+        self.health_for(self.topology.node_id)
+    }
+
+    async fn is_needed(&self) -> bool {
+        let is_needed_here = !self.can_spare(self.topology.node_id);
+        let Some(admin_client) = &self.admin_client else {
+            return is_needed_here;
+        };
+        let request = CanSpareRequest {
+            node: self.topology.node_id.as_u64(),
+        };
+        let call =
+            |peer: Member| admin_client.call_with_timeout(peer.node, request, CAN_SPARE_TIMEOUT);
+        let responses = join_all(admin_client.live_peers().map(call)).await;
+        // Ignore peers that fail or do not support the request, so that they cannot block all
+        // restarts.
+        let mut responses = responses.into_iter().flatten();
+        is_needed_here || responses.any(|response| !response.can_spare)
+    }
+
+    fn metrics_snapshot(&self) -> MetricsSnapshot {
+        let peers: Vec<Member> = self
+            .admin_client
+            .iter()
+            .flat_map(NodeAdminClient::live_peers)
+            .collect();
+        let nodes: BTreeSet<_> = self
+            .topology
+            .handles()
+            .map(|handle| handle.node())
+            .collect();
+        let state = self.cluster_state.view();
+        let members = self.admin_client.as_ref().map(NodeAdminClient::members);
+        let classes = self.topology.sets.first().map(|set| self.classes(set));
+        let upload_pool = &self.topology.options.limits.upload_pool;
+        MetricsSnapshot {
+            server: self.sources.node_info.node.clone(),
+            health: self.health(),
+            drives: self.drive_metrics(true, &[]),
+            remote_drives: self.drive_metrics(false, &peers),
+            nodes: (1 + peers.len(), nodes.len()),
+            peers: self.admin_client.as_ref().map(|client| PeerSnapshot {
+                traffic: client.traffic(),
+                round_trips: client.pings(),
+            }),
+            parity: classes.map_or((0, 0), |it| (it.standard.parity(), it.reduced.parity())),
+            keys: self.keyring.health(),
+            buckets: state.buckets.len(),
+            state_usage: StateUsage::new(&state, &self.cluster_state.limits()),
+            usage: self
+                .usage
+                .borrow()
+                .to_metrics(&state, self.cluster_state.now()),
+            upload_memory: (upload_pool.used(), upload_pool.capacity()),
+            keys_moved: self.store.counters().moved_keys(),
+            guardrails: self.iam.guardrails(),
+            lock_denials: self.store.counters().lock_denials(),
+            governance_bypasses: self.store.counters().governance_bypasses(),
+            slots_moving: state.pools.migrations.len() + usize::from(state.pools.needs_rebalance),
+            is_leader: self.cluster_state.is_leader(),
+            staleness_secs: self.cluster_state.staleness().as_secs(),
+            root_mismatch: mismatch_reason(self, &state).is_some(),
+            node_ca: self.node_ca.version(),
+            state_degraded: self.cluster_state.lacks_drives() || self.cluster_state.is_read_only(),
+            self_check: self.self_check(),
+            dropped_log_lines: self.sources.log_buffer.writer.dropped_lines(),
+            gossip_rejected: members.map_or(0, Membership::rejected_messages),
+            snapshots: self.cluster_state.snapshot_stats(),
+            certificate_expiry_s: self.certificate_expiry_s(),
+            replication: self.replicator.report(None).targets,
+            sites: self.replicator.local_site_status(),
+            heal: self.heal_metrics(&peers),
+            lifecycle: self.store.counters().lifecycle(),
+            queue: self.store.queue().stats(),
+            events: self.event_metrics(),
+            audit: self.sources.sinks.audit.stats(),
+            log_webhooks: self.sources.sinks.audit.log_stats(),
+            auth_failures: self.sources.sinks.auth_failures.by_reason(),
+            auth_delayed: self.sources.sinks.auth_failures.delayed_attempts(),
+        }
+    }
+
+    fn may_scrape(
+        &self,
+        token: &str,
+        headers: &HeaderMap,
+        caller: Caller,
+    ) -> Result<(), iam::ScrapeError> {
+        let now = self.cluster_state.now();
+        self.iam.authorize_scrape(
+            token,
+            iam::base_conditions(headers, to_client_connection(caller), now),
+            now,
+        )
+    }
+}
+
+impl ServingStatus for LocalNode {
+    fn heal_status(&self) -> NodeHealStatus {
+        NodeHealStatus {
+            degraded: !self.is_locally_healed(),
+            unhealed: self.maintenance.unhealed_keys(),
+            lost: self.maintenance.lost(),
+            undecidable: self.maintenance.undecidable(),
+        }
+    }
+
+    fn faults(&self) -> Vec<String> {
+        let results = self.self_check().results().into_iter();
+        results.filter_map(|(_, fault)| fault).collect()
+    }
+
+    fn missing_shards(&self) -> Vec<((u16, u16), usize)> {
+        let sets = self.topology.sets.iter().map(|set| set.id);
+        sets.zip(self.store.healer().missing_shards())
+            .filter(|(_, missing)| *missing > 0)
+            .collect()
+    }
+
+    fn certificate_expiry_s(&self) -> Option<u64> {
+        Some(self.certificates.as_ref()?.expiry().as_secs())
+    }
+}

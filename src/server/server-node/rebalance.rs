@@ -1,0 +1,443 @@
+//! Assigns slots to pools and migrates their keys (decision 0010).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{
+    ClusterState, Command, CommandError, MigrationStats, PoolChange, Pools, ProposeError, State,
+};
+use futures_util::future::BoxFuture;
+use maintenance::migrate_keys;
+use membership::NodeDriveStatus;
+use placement::{PoolCapacity, PoolStrength};
+use store::Store;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use types::Slot;
+
+use crate::bucket_usage::UsageSnapshot;
+use crate::drives::discovery::Topology;
+use crate::drives::pool_capacity::pool_capacities;
+use crate::drives::status::reported_health;
+use crate::local_node::{LocalNode, all_drives};
+
+/// Delay after a pass that moved nothing, for example because of an offline drive or an open
+/// upload.
+const STALLED_RETRY_DELAY: Duration = Duration::from_secs(20);
+/// Interval for checking whether slots need to move.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a node reports the progress of a running move to the cluster state.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+/// A pool is nearly full when its free space is below its total divided by this.
+const NEARLY_FULL_DIVISOR: u64 = 20;
+/// A nearly full pool triggers a rebalance only if at least this many slots would move.
+const AUTO_REBALANCE_SLOTS_MIN: usize = 32;
+
+/// Returns the capacities of the pools that accept new objects.
+fn active_capacities(
+    topology: &Topology,
+    drives: &[NodeDriveStatus],
+    state: &State,
+    usage: &UsageSnapshot,
+) -> Option<Vec<PoolCapacity>> {
+    let is_active = |pool| state.has_pool(pool) && !state.pools.drained.contains(&pool);
+    let stored = |pool| is_active(pool).then(|| estimate_stored_bytes(pool, &state.pools, usage));
+    pool_capacities(topology, drives, stored)
+}
+
+/// Estimates the object bytes in a pool, assuming equally large slots. A migrating slot counts
+/// toward its source.
+fn estimate_stored_bytes(pool: u16, pools: &Pools, usage: &UsageSnapshot) -> u64 {
+    let owner = |slot: u16| {
+        pools
+            .migrations
+            .get(&slot)
+            .or(pools.slot_owners.get(usize::from(slot)))
+    };
+    let slots = (0..Slot::COUNT).filter(|slot| *owner(*slot).unwrap_or(&0) == pool);
+    usage.total_bytes() / u64::from(Slot::COUNT) * slots.count() as u64
+}
+
+/// Checks that `pool` can be decommissioned.
+///
+/// # Errors
+///
+/// Fails if the remaining pools are known to lack space for it and all other draining pools.
+pub fn check_can_drain(node: &LocalNode, pool: u16) -> BoxFuture<'_, Result<(), String>> {
+    Box::pin(async move {
+        let (usage, state) = (node.newest_usage().await, node.cluster_state.view());
+        if state.is_abandoned(pool) {
+            return Err(CommandError::PoolAbandoned.to_string());
+        }
+        let is_draining = |other: &u16| *other == pool || state.pools.drained.contains(other);
+        let mut planned = state.pools.clone();
+        planned.drained.insert(pool);
+        let policy = MovePolicy::new(&node.topology, &node.store, &state, &planned);
+        let as_target = |other| policy.allows(pool, other).then_some(0);
+        let drives = all_drives(&node.topology, node.admin_client.as_ref());
+        let capacities = pool_capacities(&node.topology, &drives, as_target).unwrap_or_default();
+        let free: u64 = capacities.iter().map(|capacity| capacity.free).sum();
+        let draining = (0..).take(capacities.len()).filter(is_draining);
+        let stored = draining.map(|pool| estimate_stored_bytes(pool, &state.pools, &usage));
+        let stored: u64 = stored.sum();
+        if stored <= free || capacities.iter().all(|capacity| capacity.total == 0) {
+            return Ok(());
+        }
+        Err(format!(
+            "about {} MiB would have to move, but the other pools have only {} MiB free: add \
+             drives first",
+            stored >> 20,
+            free >> 20
+        ))
+    })
+}
+
+/// Checks that `pool` may receive objects again.
+///
+/// # Errors
+///
+/// Fails if `pool` is abandoned, or is decommissioned and any node may be running without it. Such
+/// a node would miss objects written there. As for activation, every node must report the pool.
+/// After that, a node cannot start without it.
+pub fn check_can_fill(node: &LocalNode, pool: u16) -> Result<(), String> {
+    if node.cluster_state.view().is_abandoned(pool) {
+        return Err(CommandError::PoolAbandoned.to_string());
+    }
+    let is_decommissioned = node.cluster_state.view().pools.is_decommissioned(pool);
+    let Some(admin_client) = node.admin_client.as_ref().filter(|_| is_decommissioned) else {
+        return Ok(());
+    };
+    let mut missing = node.topology.nodes();
+    for member in admin_client.members().live_members() {
+        match member.status.pools.contains_key(&pool) {
+            true => missing.remove(&member.node),
+            false => missing.insert(member.node),
+        };
+    }
+    missing.first().map_or(Ok(()), |other| {
+        Err(format!(
+            "pool {pool} is empty, and node {other} is offline or was started without it: start \
+             all nodes with the pool first"
+        ))
+    })
+}
+
+/// Assigns slots to pools while this node leads, and migrates the keys of the slots that it leases.
+/// Never returns.
+pub fn run(
+    topology: Arc<Topology>,
+    cluster_state: Arc<ClusterState>,
+    store: Arc<Store>,
+    drives: Box<dyn Fn() -> Vec<NodeDriveStatus> + Send + Sync>,
+    usage: watch::Receiver<UsageSnapshot>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut next, mut reversed) = (Instant::now(), BTreeSet::new());
+        loop {
+            ticks.tick().await;
+            if let Err(error) = cluster_state.refresh_pools().await {
+                tracing::debug!(%error, "failed to record which pools hold the cluster state");
+            }
+            let state = cluster_state.view();
+            if state.pools.is_migration_paused() {
+                next = Instant::now();
+                continue;
+            }
+            if (state.pools.needs_rebalance || !state.pools.slot_owners.is_empty())
+                && cluster_state.is_leader()
+            {
+                let drives = drives();
+                let capacities = active_capacities(&topology, &drives, &state, &usage.borrow());
+                if let Some(capacities) = capacities {
+                    let policy = MovePolicy::new(&topology, &store, &state, &state.pools);
+                    let blocked = pools_without_quorum(&topology, &store, &drives);
+                    log_failure(
+                        reassign_slots(
+                            &cluster_state,
+                            &policy,
+                            &capacities,
+                            &blocked,
+                            &mut reversed,
+                        )
+                        .await,
+                    );
+                }
+            }
+            if store.migrator().is_migrating() && Instant::now() >= next {
+                let moved = migrate_with_progress(&cluster_state, &store).await;
+                let pause = match moved {
+                    Ok(true) => Duration::ZERO,
+                    Ok(false) | Err(_) => STALLED_RETRY_DELAY,
+                };
+                next = Instant::now() + pause;
+                log_failure(moved.map(drop));
+            }
+        }
+    })
+}
+
+/// Runs one pass over the keys to move, and reports its progress to the cluster state.
+async fn migrate_with_progress(
+    cluster_state: &ClusterState,
+    store: &Store,
+) -> Result<bool, ProposeError> {
+    let (finished, from_ms) = (Notify::new(), cluster_state.now().as_millis());
+    let pass = async {
+        let moved = migrate_keys(cluster_state, store).await;
+        finished.notify_one();
+        moved
+    };
+    let reports = async {
+        let mut is_finished = false;
+        while !is_finished {
+            is_finished = timeout(PROGRESS_INTERVAL, finished.notified())
+                .await
+                .is_ok();
+            for (pool, [objects, versions, bytes]) in store.counters().take_unreported_moves() {
+                let moved = MigrationStats {
+                    objects,
+                    versions,
+                    bytes,
+                    from_ms,
+                    until_ms: cluster_state.now().as_millis(),
+                };
+                let progress = Command::Pools(PoolChange::Progress { pool, moved });
+                if let Err(error) = cluster_state.propose(progress).await {
+                    tracing::debug!(pool, %error, "failed to report pool migration progress");
+                }
+            }
+        }
+    };
+    tokio::join!(pass, reports).0
+}
+
+/// Returns the strength of each listed pool under the current storage class settings.
+pub fn strengths(topology: &Topology, store: &Store) -> BTreeMap<u16, PoolStrength> {
+    let mut strengths = BTreeMap::new();
+    for set in &topology.sets {
+        let geometry = store.classes(set.id.0).unwrap_or(set.classes).standard;
+        let set_strength =
+            PoolStrength::of_set(geometry, set.drives.iter().map(|handle| handle.node()));
+        let pool_strength = strengths.entry(set.id.0).or_insert(set_strength);
+        *pool_strength = set_strength.intersect(*pool_strength);
+    }
+    strengths
+}
+
+/// Returns the pools that have an erasure set without read or write quorum.
+fn pools_without_quorum(
+    topology: &Topology,
+    store: &Store,
+    drives: &[NodeDriveStatus],
+) -> BTreeSet<u16> {
+    let mut pools = BTreeSet::new();
+    for set in &topology.sets {
+        let geometry = store.classes(set.id.0).unwrap_or(set.classes).standard;
+        let health = reported_health(set.id, geometry, drives);
+        if !(health.is_readable() && health.is_writable()) {
+            pools.insert(set.id.0);
+        }
+    }
+    pools
+}
+
+/// Keeps slots from moving to a weaker pool unless an operator asked for it (decision 0036).
+struct MovePolicy<'a> {
+    pools: &'a Pools,
+    /// Active pools only.
+    strengths: BTreeMap<u16, PoolStrength>,
+}
+
+impl<'a> MovePolicy<'a> {
+    fn new(topology: &Topology, store: &Store, state: &State, pools: &'a Pools) -> Self {
+        let mut strengths = strengths(topology, store);
+        strengths.retain(|pool, _| state.has_pool(*pool));
+        Self { pools, strengths }
+    }
+
+    fn allows(&self, from: u16, to: u16) -> bool {
+        let drained = &self.pools.drained;
+        let Some(source) = self.strengths.get(&from) else {
+            return false;
+        };
+        let open = |pool: &u16| self.strengths.get(pool).filter(|_| !drained.contains(pool));
+        let is_safe = |pool: &u16| open(pool).is_some_and(|it| !it.is_weaker_than(*source));
+        let has_no_choice = drained.contains(&from) && !self.strengths.keys().any(is_safe);
+        is_safe(&to) || open(&to).is_some() && (has_no_choice || self.pools.requested.contains(&to))
+    }
+
+    /// Chooses the allowed moves that bring each pool closer to its share of `space`.
+    fn plan(&self, space: &[u64]) -> Vec<(u16, u16)> {
+        let pools = self.pools;
+        let space_for = |sources: &[u16]| -> Vec<u64> {
+            let is_open = |to| sources.iter().any(|from| self.allows(*from, to));
+            let usable = |(to, space): (u16, &u64)| if is_open(to) { *space.max(&1) } else { 0 };
+            (0..).zip(space).map(usable).collect()
+        };
+        let mut owners: Vec<u16> = self.strengths.keys().copied().collect();
+        owners.retain(|pool| pools.slots_in(*pool) > 0);
+        // A pool that is being emptied must place its other slots elsewhere.
+        let fallback = |from: &u16| {
+            (
+                *from,
+                placement::assign_pools(&space_for(&[*from])).into_iter(),
+            )
+        };
+        let mut fallbacks: BTreeMap<u16, _> = pools.drained.iter().map(fallback).collect();
+        let moving: Vec<Slot> = pools.migrations.keys().copied().map(Slot::new).collect();
+        let ideal = placement::plan_slot_moves(&pools.slot_owners, &moving, &space_for(&owners));
+        let allowed = |(slot, to): (Slot, u16)| {
+            let from = pools.slot_owners.get(slot.index()).copied().unwrap_or(0);
+            match self.allows(from, to) {
+                true => Some((slot.number(), to)),
+                false => Some((slot.number(), fallbacks.get_mut(&from)?.next()?)),
+            }
+        };
+        ideal.into_iter().filter_map(allowed).collect()
+    }
+}
+
+fn log_failure(result: Result<(), ProposeError>) {
+    if let Err(error) = result {
+        tracing::warn!(%error, "failed to reassign slots to pools; will retry");
+    }
+}
+
+/// Returns the slot and source pool of each migration whose target is nearly full or draining, and
+/// whose source has space.
+///
+/// Such a migration might never finish, and its slot accepts no new keys meanwhile. Slots in
+/// `reversed` are not reversed again for lack of space, so that they cannot oscillate between two
+/// full pools.
+fn moves_to_reverse(
+    pools: &Pools,
+    capacities: &[PoolCapacity],
+    reversed: &BTreeSet<u16>,
+) -> Vec<(u16, u16)> {
+    let capacity = |pool: u16| capacities.get(usize::from(pool));
+    let has_headroom =
+        |capacity: &PoolCapacity| capacity.free > 2 * (capacity.total / NEARLY_FULL_DIVISOR);
+    let should_reverse = |(slot, from): &(u16, u16)| {
+        let is_closed = |pool: &u16| {
+            pools.drained.contains(pool)
+                || !reversed.contains(slot) && capacity(*pool).is_some_and(is_nearly_full)
+        };
+        pools
+            .slot_owners
+            .get(usize::from(*slot))
+            .is_some_and(is_closed)
+            && capacity(*from).is_some_and(has_headroom)
+    };
+    let moves = pools.migrations.iter().map(|(slot, from)| (*slot, *from));
+    moves.filter(should_reverse).collect()
+}
+
+fn is_nearly_full(capacity: &PoolCapacity) -> bool {
+    capacity.free < capacity.total / NEARLY_FULL_DIVISOR
+}
+
+/// Reassigns slots if a rebalance is pending, or if a pool is nearly full while others are not.
+///
+/// Moves into `blocked` pools are deferred, not redirected: an outage must neither send objects to
+/// a weaker pool nor end a rebalance early.
+async fn reassign_slots(
+    cluster_state: &ClusterState,
+    policy: &MovePolicy<'_>,
+    capacities: &[PoolCapacity],
+    blocked: &BTreeSet<u16>,
+    reversed: &mut BTreeSet<u16>,
+) -> Result<(), ProposeError> {
+    let pools = policy.pools;
+    reversed.retain(|slot| pools.migrations.contains_key(slot));
+    let (mut slots, balanced) = (moves_to_reverse(pools, capacities, reversed), false);
+    slots.retain(|(slot, source)| {
+        let owner = pools.slot_owners.get(usize::from(*slot));
+        !blocked.contains(source) && owner.is_some_and(|owner| policy.allows(*owner, *source))
+    });
+    if !slots.is_empty() {
+        tracing::warn!(
+            slots = slots.len(),
+            "reversing slot migrations: the target pool is full or being decommissioned"
+        );
+        let mut newly_reversed = slots.iter().map(|(slot, _)| *slot).collect();
+        let change = PoolChange::StartMigration { slots, balanced };
+        cluster_state.propose(Command::Pools(change)).await?;
+        reversed.append(&mut newly_reversed);
+        return Ok(());
+    }
+    if !(pools.needs_rebalance
+        || capacities.iter().any(is_nearly_full) && pools.migrations.is_empty())
+    {
+        return Ok(());
+    }
+    let planned = policy
+        .plan(&placement::pool_weights(capacities))
+        .into_iter();
+    let (deferred, slots): (Vec<_>, Vec<_>) = planned.partition(|(_, to)| blocked.contains(to));
+    if !pools.needs_rebalance && slots.len() < AUTO_REBALANCE_SLOTS_MIN {
+        return Ok(());
+    }
+    let count = slots.len();
+    // Slots that are migrating now are planned again once they arrive.
+    let balanced = pools.migrations.is_empty() && deferred.is_empty();
+    if count > 0 || balanced && !pools.has_slots_in_draining_pool() {
+        let change = PoolChange::StartMigration { slots, balanced };
+        cluster_state.propose(Command::Pools(change)).await?;
+        tracing::info!(slots = count, "migrating slots to other pools");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn slots_move_to_a_weaker_pool_only_on_request_or_without_an_alternative() {
+        let strength = |parity| {
+            let geometry = types::Geometry::new(2, parity).unwrap();
+            PoolStrength::of_set(geometry, std::iter::empty())
+        };
+        let received = |owners: &[u16], drained: &[u16], requested: &[u16]| {
+            let pools = &Pools {
+                slot_owners: owners.iter().copied().cycle().take(1024).collect(),
+                drained: drained.iter().copied().collect(),
+                requested: requested.iter().copied().collect(),
+                ..Pools::default()
+            };
+            let strengths = (0..).zip([2, 1, 2].map(strength)).collect();
+            let moves = MovePolicy { pools, strengths }.plan(&[10, 20, 10]);
+            [1, 2].map(|pool| moves.iter().filter(|(_, to)| *to == pool).count())
+        };
+        assert_eq!(received(&[0], &[], &[]), [0, 512]);
+        assert_eq!(received(&[0], &[], &[1]), [512, 256]);
+        assert_eq!(received(&[0, 0, 1, 2], &[0], &[]), [0, 512]);
+        assert_eq!(received(&[0], &[0, 2], &[]), [1024, 0]);
+    }
+
+    #[test]
+    fn reverses_move_only_if_source_has_headroom() {
+        let pools = Pools {
+            slot_owners: vec![1, 2, 1],
+            migrations: BTreeMap::from([(0, 0), (1, 0)]),
+            drained: [2].into(),
+            ..Pools::default()
+        };
+        let reversals = |free: [u64; 2], reversed: &[u16]| {
+            let capacities = free.map(|free| PoolCapacity {
+                total: 100,
+                free,
+                stored: 0,
+            });
+            let capacities = [&capacities[..], &[PoolCapacity::default()]].concat();
+            moves_to_reverse(&pools, &capacities, &reversed.iter().copied().collect())
+        };
+        assert_eq!(reversals([50, 5], &[]), [(1, 0)]);
+        assert_eq!(reversals([50, 4], &[]), [(0, 0), (1, 0)]);
+        assert_eq!(reversals([50, 4], &[0, 1]), [(1, 0)]);
+        assert_eq!(reversals([10, 4], &[]), []);
+    }
+}

@@ -1,0 +1,245 @@
+//! Tracks the progress of drive rebuilds, and activates drives when they are complete.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::ClusterState;
+use drive::{Drive, Identity, LocalDrive, Status};
+use futures_util::future::{BoxFuture, join_all};
+use maintenance::MaintenanceStats;
+use membership::NodeDriveStatus;
+use proto::admin::CheckShardFilesRequest;
+use server_telemetry::metrics::ScanProgress;
+use store::{Store, VerifiedDrive};
+use tokio::sync::watch;
+use tokio::time::{interval, sleep};
+use types::Slot;
+
+use crate::drives::activation::{activate, readmit, rebuild_target};
+use crate::drives::discovery::Topology;
+use crate::drives::state_init::{StateInitError, rebuilding_drives};
+use crate::local_node::all_drives;
+use crate::node_admin_client::NodeAdminClient;
+
+/// Interval for checking the drives and logging rebuild progress.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval for polling the peers' heal scan results during a rebuild.
+const PEER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Activates drives once heal scans find them complete, and logs progress.
+///
+/// Also checks periodically that the drives are present, and repairs their copies of the cluster
+/// state after each scrub. Returns when maintenance stops.
+pub fn run(
+    topology: Arc<Topology>,
+    cluster_state: Arc<ClusterState>,
+    store: Arc<Store>,
+    stats: Arc<MaintenanceStats>,
+    admin_client: Option<NodeAdminClient>,
+    mut rebuilt: watch::Receiver<Vec<VerifiedDrive>>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut ticks = interval(CHECK_INTERVAL);
+        let (mut scrubs, mut lost) = (0, 0);
+        loop {
+            tokio::select! {
+                changed = rebuilt.changed() => {
+                    if changed.is_err() {
+                        return;
+                    }
+                    rebuilt.mark_unchanged();
+                    activate_rebuilt(&topology, &cluster_state, &store).await;
+                }
+                // The channel reports only local scans, so peers must be polled.
+                () = sleep(PEER_POLL_INTERVAL), if !rebuilding_drives(&topology).is_empty() => {
+                    activate_rebuilt(&topology, &cluster_state, &store).await;
+                }
+                _ = ticks.tick() => {
+                    join_all(topology.open_drives().iter().map(|drive| drive.check_files())).await;
+                    report_lost_files(&topology, &store, admin_client.as_ref()).await;
+                    activate_rebuilt(&topology, &cluster_state, &store).await;
+                    log_stalled_sets(&topology);
+                    log_progress(&topology, &store, &stats, admin_client.as_ref());
+                    let has_scrubbed = std::mem::replace(&mut scrubs, stats.scrubs()) < scrubs;
+                    // Log parity can restore an inline object that heal reports as lost.
+                    if std::mem::replace(&mut lost, stats.lost()) < lost || has_scrubbed {
+                        topology.request_verification();
+                    }
+                    if has_scrubbed
+                        && let Err(error) = cluster_state.repair_copies().await
+                    {
+                        tracing::warn!(%error, "failed to scrub the copies of the cluster state");
+                    }
+                }
+            }
+        }
+    })
+}
+
+/// Makes all nodes check for the shard files that a local drive has lost. A node that misses the
+/// request falls back on the sampling in its heal scan.
+async fn report_lost_files(
+    topology: &Topology,
+    store: &Store,
+    admin_client: Option<&NodeAdminClient>,
+) {
+    let affected = topology.open_drives().into_iter();
+    let affected = affected.filter(|drive| drive.take_lost_files());
+    let affected: Vec<Identity> = affected.map(|drive| drive.identity()).collect();
+    for Identity { pool, set, .. } in affected {
+        store.healer().request_full_file_check(pool, set);
+        if let Some(admin_client) = admin_client {
+            let (pool, set) = (pool.into(), set.into());
+            admin_client
+                .broadcast(CheckShardFilesRequest { pool, set })
+                .await;
+        }
+    }
+}
+
+/// Activates the drives that the heal scans of all nodes found complete.
+async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, store: &Store) {
+    if cluster_state.is_read_only() {
+        return;
+    }
+    // An active drive must hold the cluster state, which a detached node does not store.
+    let rebuilt = match rebuilding_drives(topology).is_empty() || cluster_state.is_detached() {
+        true => Vec::new(),
+        false => store.healer().verified_drives().await,
+    };
+    readmit(topology, cluster_state, store).await;
+    let is_rebuilt = |drive: &&Arc<LocalDrive>| {
+        let entry = rebuild_target(topology, drive, cluster_state);
+        entry.is_some_and(|entry| rebuilt.contains(&entry))
+    };
+    for drive in rebuilding_drives(topology).iter().filter(is_rebuilt) {
+        activate(cluster_state, drive).await;
+    }
+}
+
+/// Returns the progress of this node's heal scan.
+pub(crate) fn scan_progress(
+    topology: &Topology,
+    store: &Store,
+    stats: &MaintenanceStats,
+    admin_client: Option<&NodeAdminClient>,
+) -> ScanProgress {
+    let (scanned, drives) = (stats.scan_progress(), all_drives(topology, admin_client));
+    // Scans repeat while any drive is rebuilding, even after this node's share is complete.
+    // That does not apply to a drive that was only offline.
+    let is_rebuilding = drives.iter().any(|drive| drive.state == "joining");
+    if store.healer().all_slots_verified() && (is_rebuilding || !stats.is_scanning()) {
+        let total = stats.finished_scan_progress().max(scanned);
+        return estimate_progress(Duration::ZERO, total, total);
+    }
+    // The previous scan says nothing about a rebuild whose scan has not started.
+    let scanned = if is_rebuilding && !stats.is_scanning() {
+        0
+    } else {
+        scanned
+    };
+    // A node scans only the slots that it holds.
+    let held = (0..Slot::COUNT).filter(|slot| store.holds_lease(Slot::new(*slot)));
+    let expected = estimate_key_count(drives.into_iter()).saturating_mul(held.count() as u64);
+    let expected = expected.div_ceil(Slot::COUNT.into());
+    estimate_progress(stats.scan_elapsed(), scanned, expected)
+}
+
+fn estimate_progress(elapsed: Duration, scanned: u64, expected: u64) -> ScanProgress {
+    let expected = expected.max(scanned);
+    let remaining_secs = match expected - scanned {
+        0 => Some(0),
+        remaining => (elapsed.as_millis() * u128::from(remaining))
+            .checked_div(1000 * u128::from(scanned))
+            .and_then(|remaining| u64::try_from(remaining).ok()),
+    };
+    ScanProgress {
+        scanned,
+        expected,
+        remaining_secs,
+    }
+}
+
+/// Estimates the number of keys from the largest index in each set. Errs high, because a key may
+/// have several entries.
+fn estimate_key_count(drives: impl Iterator<Item = NodeDriveStatus>) -> u64 {
+    let mut sets: BTreeMap<(u16, u16), u64> = BTreeMap::new();
+    for drive in drives {
+        let largest = sets.entry((drive.pool, drive.set)).or_default();
+        *largest = drive.entries.max(*largest);
+    }
+    sets.into_values().fold(0, u64::saturating_add)
+}
+
+/// Logs the sets in which most drives are rebuilding, which leaves no read quorum to rebuild from.
+fn log_stalled_sets(topology: &Topology) {
+    for set in &topology.sets {
+        let rebuilding = set
+            .drives
+            .iter()
+            .filter(|entry| entry.status() == Status::Rebuilding);
+        if 2 * rebuilding.count() > set.drives.len() {
+            let (pool, set) = set.id;
+            tracing::error!(pool, set, "{}", StateInitError::StaleDrives);
+        }
+    }
+}
+
+fn log_progress(
+    topology: &Topology,
+    store: &Store,
+    stats: &MaintenanceStats,
+    admin_client: Option<&NodeAdminClient>,
+) {
+    let drives: Vec<String> = rebuilding_drives(topology)
+        .iter()
+        .map(|drive| drive.endpoint())
+        .collect();
+    let is_long = stats.is_scanning() && stats.scan_elapsed() >= CHECK_INTERVAL;
+    if drives.is_empty() && !is_long || stats.scan_progress() == 0 {
+        return;
+    }
+    let progress = scan_progress(topology, store, stats, admin_client);
+    let message = match drives.is_empty() {
+        true => "heal scan progress on this node",
+        false => "drive rebuild progress on this node",
+    };
+    tracing::info!(
+        ?drives,
+        scanned = progress.scanned,
+        estimated_total = progress.expected,
+        // Omitted once this node is done, because other nodes may take longer.
+        seconds_left = progress
+            .remaining_secs
+            .filter(|_| progress.scanned < progress.expected),
+        written = stats.repaired_copies(),
+        "{message}"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn estimates_remaining_time_from_average_rate() {
+        let remaining = |scanned, total| {
+            estimate_progress(Duration::from_secs(10), scanned, total).remaining_secs
+        };
+        assert_eq!(remaining(100, 400), Some(30));
+        assert_eq!(remaining(400, 300), Some(0), "more keys than estimated");
+        assert_eq!(remaining(0, 300), None);
+    }
+
+    #[test]
+    fn key_estimate_sums_largest_index_of_each_set() {
+        let drive = |(set, entries)| NodeDriveStatus {
+            set,
+            entries,
+            ..NodeDriveStatus::default()
+        };
+        let drives = [(0, 0), (0, 70), (0, 69), (1, 30), (1, 0)];
+        assert_eq!(estimate_key_count(drives.into_iter().map(drive)), 100);
+    }
+}

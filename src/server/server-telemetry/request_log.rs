@@ -1,0 +1,139 @@
+//! Middleware that records requests for tracing and auditing, and throttles failed authentication.
+
+pub mod audit;
+mod auth_failures;
+mod record;
+mod redact;
+mod throttle;
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+pub use auth_failures::{AuthFailures, peer_address};
+use bytes::Bytes;
+use http::{Request, Response};
+use http_body::{Body, Frame, SizeHint};
+use iam::IncomingBody;
+pub use record::RequestRecord;
+use server_config::TrustedProxies;
+use server_http::listen::{Caller, Service};
+use server_http::proxies::resolve_caller;
+
+use crate::broadcast::Broadcaster;
+use crate::delivery::Outbox;
+use crate::request_log::audit::Audit;
+
+/// Wraps a service and records its requests.
+pub struct RequestLogger<S> {
+    proxies: TrustedProxies,
+    inner: S,
+    sinks: Arc<RequestSinks>,
+}
+
+/// The consumers of request records.
+pub struct RequestSinks {
+    /// Delivers request records to trace subscribers.
+    pub trace: Arc<Broadcaster<Arc<RequestRecord>>>,
+    /// The audit targets.
+    pub audit: Audit,
+    /// Counts and throttles failed authentication.
+    pub auth_failures: Arc<AuthFailures>,
+}
+
+/// The record of a request in flight. It is published on drop: when the response ends or the client
+/// disconnects.
+struct PendingRecord {
+    sinks: Arc<RequestSinks>,
+    audit_targets: Vec<Arc<Outbox>>,
+    record: Option<RequestRecord>,
+}
+
+impl<S> RequestLogger<S> {
+    /// Wraps `inner`. Both it and the records see the client address as resolved through `proxies`.
+    pub fn new(proxies: TrustedProxies, inner: S, sinks: Arc<RequestSinks>) -> Self {
+        Self {
+            proxies,
+            inner,
+            sinks,
+        }
+    }
+}
+
+impl Drop for PendingRecord {
+    fn drop(&mut self) {
+        let Some(mut record) = self.record.take() else {
+            return;
+        };
+        record.finish();
+        let record = Arc::new(record);
+        self.sinks
+            .audit
+            .record_request(&record, &self.audit_targets);
+        if self.sinks.trace.has_subscribers() {
+            self.sinks.trace.publish(record);
+        }
+    }
+}
+
+impl<S: Service<Body: Unpin>> Service for RequestLogger<S> {
+    type Body = RecordedBody<S::Body>;
+
+    async fn call(
+        &self,
+        mut request: Request<IncomingBody>,
+        caller: Caller,
+    ) -> Response<Self::Body> {
+        let caller = resolve_caller(&self.proxies, caller, request.headers());
+        // Before admission control: a delayed request holds only its connection.
+        let failures = &self.sinks.auth_failures;
+        let attempt = failures.begin(&mut request, caller.address.ip()).await;
+        let audit_targets = self.sinks.audit.targets();
+        let is_recorded = self.sinks.trace.has_subscribers() || !audit_targets.is_empty();
+        let mut pending = is_recorded.then(|| PendingRecord {
+            sinks: Arc::clone(&self.sinks),
+            audit_targets,
+            record: Some(RequestRecord::begin(&mut request, caller)),
+        });
+        let response = self.inner.call(request, caller).await;
+        attempt.finish(response.extensions().get());
+        if let Some(record) = pending.as_mut().and_then(|pending| pending.record.as_mut()) {
+            record.set_response(&response);
+        }
+        response.map(|body| RecordedBody { body, pending })
+    }
+}
+
+/// A response body that counts its bytes if the request is being recorded.
+pub struct RecordedBody<B> {
+    body: B,
+    pending: Option<PendingRecord>,
+}
+
+impl<B: Body<Data = Bytes> + Unpin> Body for RecordedBody<B> {
+    type Data = Bytes;
+    type Error = B::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+        let polled = Pin::new(&mut self.body).poll_frame(context);
+        let record = self
+            .pending
+            .as_mut()
+            .and_then(|pending| pending.record.as_mut());
+        if let (Some(record), Poll::Ready(Some(Ok(frame)))) = (record, &polled) {
+            record.bytes_sent += frame.data_ref().map_or(0, Bytes::len) as u64;
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}

@@ -1,0 +1,251 @@
+//! Sends audit records and log lines to the configured file and webhooks.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rpc::JoinKey;
+use s3_types::iso8601;
+use serde_json::{Value, json};
+use server_config::Webhooks;
+use server_host::clock_ms;
+use types::Timestamp;
+
+use crate::broadcast::{BroadcastItem, Subscription};
+use crate::delivery::{DiskQueue, Outbox, OutboxStats, Outboxes};
+use crate::log_buffer::{LogBuffer, LogLine};
+use crate::node_context::NodeContext;
+use crate::request_log::RequestRecord;
+
+/// How long shutdown waits for queued records to be delivered.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A request of a joining node or an operator command. Neither uses HTTP.
+pub struct AuditEvent {
+    name: &'static str,
+    time: Timestamp,
+    remote_host: String,
+    tags: Value,
+    /// Why the request was denied or failed.
+    error: Option<String>,
+}
+
+impl AuditEvent {
+    /// Describes a request that ends now. `key` authenticated it, and `tags` is a JSON object.
+    pub fn new(
+        name: &'static str,
+        remote_host: &str,
+        key: &JoinKey,
+        mut tags: Value,
+        error: Option<String>,
+    ) -> Self {
+        tags["authentication"] = match key.is_cluster_secret() {
+            true => "cluster-secret".into(),
+            false => "root-credential".into(),
+        };
+        Self {
+            name,
+            time: Timestamp::from_millis(clock_ms()),
+            remote_host: remote_host.to_owned(),
+            tags,
+            error,
+        }
+    }
+}
+
+/// The delivery targets for audit records and log lines.
+pub struct Audit {
+    node_info: NodeContext,
+    file: Option<Arc<Outbox>>,
+    requests: Outboxes,
+    log: Arc<Outboxes>,
+}
+
+impl Audit {
+    /// Opens the configured targets. Audit records are queued in `storage`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a target cannot be set up.
+    pub fn new(
+        node_info: NodeContext,
+        webhooks: &Webhooks,
+        storage: DiskQueue,
+        log_buffer: &LogBuffer,
+    ) -> io::Result<Self> {
+        let file = webhooks.audit_file.as_deref();
+        let file = file
+            .map(|path| Outbox::to_file("audit_file", path, &storage).map(Arc::new))
+            .transpose()?;
+        let audit = Self {
+            node_info,
+            file,
+            // Log lines report drive failures, so they are not queued on drives.
+            log: Arc::new(Outboxes::new(storage.with_dirs(Vec::new()))),
+            requests: Outboxes::new(storage),
+        };
+        audit.reconfigure(webhooks)?;
+        tokio::spawn(forward_logs(
+            log_buffer.subscribe(0).1,
+            audit.node_info.clone(),
+            Arc::clone(&audit.log),
+        ));
+        Ok(audit)
+    }
+
+    /// Replaces the webhooks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a webhook cannot be opened. The others are still updated.
+    pub fn reconfigure(&self, webhooks: &Webhooks) -> io::Result<()> {
+        let log = self.log.configure(&webhooks.log, &webhooks.ca_paths);
+        self.requests
+            .configure(&webhooks.audit, &webhooks.ca_paths)
+            .and(log)
+    }
+
+    /// Returns the current audit targets. Callers take them when a request starts, so that a
+    /// request that removes a target is still audited there.
+    pub(crate) fn targets(&self) -> Vec<Arc<Outbox>> {
+        let mut targets = self.requests.active();
+        targets.extend(self.file.clone());
+        targets
+    }
+
+    /// Audits a request, unless it is a health probe or metrics scrape.
+    pub(crate) fn record_request(&self, request: &RequestRecord, targets: &[Arc<Outbox>]) {
+        if !targets.is_empty() && !request.is_internal() {
+            let record = request.to_audit(&self.node_info);
+            targets.iter().for_each(|target| target.push(&record));
+        }
+    }
+
+    /// Records a request of a joining node or an operator command.
+    pub fn record_event(&self, event: &AuditEvent) {
+        let mut record = json!({
+            "version": "1",
+            "deploymentid": self.node_info.deployment,
+            "time": iso8601(event.time),
+            "event": event.name,
+            "trigger": "incoming",
+            "api": { "name": event.name },
+            "remotehost": event.remote_host,
+            "requestNode": self.node_info.node,
+            "tags": event.tags,
+        });
+        if let Some(error) = &event.error {
+            record["error"] = error.as_str().into();
+        }
+        self.targets()
+            .iter()
+            .for_each(|target| target.push(&record));
+    }
+
+    /// Records that this node applied a new root credential for `user`, and which of root's access
+    /// keys remain.
+    pub fn record_root_change(&self, user: &str, source: &str, access_keys: &[&str]) {
+        let record = json!({
+            "version": "1",
+            "deploymentid": self.node_info.deployment,
+            "time": iso8601(Timestamp::from_millis(clock_ms())),
+            "event": "RootCredentialChanged",
+            "trigger": source,
+            "api": { "name": "RootCredentialChanged" },
+            "requestNode": self.node_info.node,
+            "accessKey": user,
+            "tags": { "remainingAccessKeys": access_keys },
+        });
+        self.targets()
+            .iter()
+            .for_each(|target| target.push(&record));
+    }
+
+    /// Records that this node applied a phase of a rotation of the node CA.
+    pub fn record_ca_change(&self, version: cluster_state::CaVersion) {
+        let record = json!({
+            "version": "1",
+            "deploymentid": self.node_info.deployment,
+            "time": iso8601(Timestamp::from_millis(clock_ms())),
+            "event": "NodeCaChanged",
+            "api": { "name": "NodeCaChanged" },
+            "requestNode": self.node_info.node,
+            "tags": { "generation": version.generation(), "phase": version.phase().as_str() },
+        });
+        self.targets()
+            .iter()
+            .for_each(|target| target.push(&record));
+    }
+
+    /// Records a deletion, delete marker or aborted upload for a lifecycle rule.
+    pub fn record_expiry(&self, bucket: &str, change: store::LifecycleChange<'_>) {
+        let targets = self.targets();
+        if targets.is_empty() {
+            return;
+        }
+        let mut record = json!({
+            "version": "1",
+            "deploymentid": self.node_info.deployment,
+            "time": iso8601(Timestamp::from_millis(clock_ms())),
+            "event": "ilm:expiry",
+            "trigger": "ilm:expiry",
+            "api": { "name": "ILMExpiry", "bucket": bucket, "object": change.key },
+            "requestNode": self.node_info.node,
+            "tags": { "ilm-action": change.kind.as_str(), "ilm-rule-id": change.rule },
+        });
+        if let Some(version) = change.version {
+            record["tags"]["version-id"] = version.to_string().into();
+        }
+        targets.iter().for_each(|target| target.push(&record));
+    }
+
+    /// Waits up to `FLUSH_TIMEOUT` for queued audit records to be delivered.
+    pub async fn flush(&self) {
+        join_all(
+            self.targets()
+                .iter()
+                .map(|target| target.flush(FLUSH_TIMEOUT)),
+        )
+        .await;
+    }
+
+    /// Returns, for each webhook by name, whether its last delivery succeeded.
+    pub fn webhooks(&self) -> BTreeMap<String, bool> {
+        let mut all = self.requests.health();
+        all.append(&mut self.log.health());
+        all
+    }
+
+    /// Returns the delivery counters of each audit target.
+    pub fn stats(&self) -> Vec<OutboxStats> {
+        self.targets().iter().map(|target| target.stats()).collect()
+    }
+
+    /// Returns the delivery counters of each log webhook.
+    pub fn log_stats(&self) -> Vec<OutboxStats> {
+        self.log
+            .active()
+            .iter()
+            .map(|target| target.stats())
+            .collect()
+    }
+}
+
+/// Forwards every log line to the log webhooks.
+async fn forward_logs(
+    mut subscription: Subscription<Arc<LogLine>>,
+    node_info: NodeContext,
+    targets: Arc<Outboxes>,
+) {
+    loop {
+        let received = subscription.next().await;
+        for target in targets.active() {
+            match &received {
+                BroadcastItem::Event(line) => target.push(&json!(line.to_log_entry(&node_info))),
+                BroadcastItem::Missed(count) => target.record_lost(*count),
+            }
+        }
+    }
+}

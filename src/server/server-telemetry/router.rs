@@ -1,0 +1,395 @@
+//! Serves health probes and metrics, and passes all other requests to the S3 handler.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use admission::Connection;
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http_body::Body;
+use http_body_util::{Either, Full};
+use iam::{IncomingBody, RequestInfo, ScrapeError};
+use s3_types::ErrorCode;
+use server_config::MetricsAccess;
+use server_http::counters::Metrics;
+use server_http::listen::{Caller, Service};
+
+use crate::health::{HealthView, Probe, evaluate};
+use crate::metrics::{ListFormat, MetricsSnapshot, Section, render, render_list};
+
+/// The node state that probes and metrics report.
+pub trait MonitoredNode: Send + Sync + 'static {
+    /// Returns the health of this node and the erasure sets.
+    fn health(&self) -> HealthView;
+
+    /// Returns whether any node depends on this one, because it reaches fewer drives or has objects
+    /// with missing shards.
+    fn is_needed(&self) -> impl Future<Output = bool> + Send;
+
+    /// Collects the current values for a metrics page.
+    fn metrics_snapshot(&self) -> MetricsSnapshot;
+
+    /// Checks that a bearer token authorizes reading metrics.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the token is invalid or lacks the permission.
+    fn may_scrape(
+        &self,
+        token: &str,
+        headers: &HeaderMap,
+        caller: Caller,
+    ) -> Result<(), ScrapeError>;
+}
+
+/// Handles probes and metrics, and records request metrics for the inner service.
+pub struct Router<N, S> {
+    node: Arc<N>,
+    metrics: Arc<Metrics>,
+    metrics_access: MetricsAccess,
+    inner: S,
+}
+
+impl<N: MonitoredNode, S: Service> Router<N, S> {
+    /// Wraps `inner`.
+    pub fn new(
+        node: Arc<N>,
+        metrics: Arc<Metrics>,
+        metrics_access: MetricsAccess,
+        inner: S,
+    ) -> Self {
+        Self {
+            node,
+            metrics,
+            metrics_access,
+            inner,
+        }
+    }
+
+    /// Handles a probe or metrics request. Returns `None` for any other.
+    fn try_handle(
+        &self,
+        method: &Method,
+        path: &str,
+        query: Option<&str>,
+        headers: &HeaderMap,
+        caller: Caller,
+    ) -> Option<Response<Full<Bytes>>> {
+        if !path.starts_with("/minio/") {
+            return None;
+        }
+        if !matches!(*method, Method::GET | Method::HEAD) {
+            return None;
+        }
+        if let Some(probe) = Probe::parse(path, query) {
+            return Some(probe_response(probe, &self.node.health()));
+        }
+        let section = Section::parse(path)?;
+        if let Err(error) = self.may_read_metrics(headers, caller) {
+            return Some(forbidden(error));
+        }
+        let snapshot = self.node.metrics_snapshot();
+        let (page, kind) = match (section, list_format(query, headers)) {
+            (Section::V3(Some(_)), Some(format)) => (
+                render_list(section, &self.metrics, &snapshot, format),
+                format.content_type(),
+            ),
+            _ => (
+                render(section, &self.metrics, &snapshot),
+                "text/plain; version=0.0.4; charset=utf-8",
+            ),
+        };
+        let mut response = Response::new(Full::from(page));
+        if section == Section::V3(None) {
+            *response.status_mut() = StatusCode::NOT_FOUND;
+        }
+        let kind = HeaderValue::from_static(kind);
+        response.headers_mut().insert(CONTENT_TYPE, kind);
+        Some(response)
+    }
+
+    /// Charges a public metrics page, which grows with the number of buckets, until it is written.
+    fn account_for_page(
+        &self,
+        page: Response<Full<Bytes>>,
+        admission: &Connection,
+    ) -> Response<Full<Bytes>> {
+        if self.metrics_access == MetricsAccess::Token {
+            admission.mark_authenticated();
+            return page;
+        }
+        let len = usize::try_from(page.body().size_hint().lower()).unwrap_or(usize::MAX);
+        if admission.try_reserve_memory(len).is_ok() {
+            return page;
+        }
+        let text = "too many unauthenticated requests; retry later\n";
+        let mut response = Response::new(Full::from(text));
+        *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+        response
+    }
+
+    fn may_read_metrics(&self, headers: &HeaderMap, caller: Caller) -> Result<(), ScrapeError> {
+        if self.metrics_access == MetricsAccess::Public {
+            return Ok(());
+        }
+        let value = headers
+            .get(AUTHORIZATION)
+            .and_then(|value| value.to_str().ok());
+        let token = value.and_then(|value| value.strip_prefix("Bearer "));
+        let token = token.ok_or(ScrapeError::Denied)?;
+        self.node.may_scrape(token.trim(), headers, caller)
+    }
+}
+
+impl<N: MonitoredNode, S: Service> Service for Router<N, S> {
+    type Body = Either<Full<Bytes>, S::Body>;
+
+    async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<Self::Body> {
+        let uri = request.uri();
+        let headers = request.headers();
+        if let Some(mut handled) =
+            self.try_handle(request.method(), uri.path(), uri.query(), headers, caller)
+        {
+            let is_maintenance = Probe::parse(uri.path(), uri.query()) == Some(Probe::Maintenance);
+            if is_maintenance
+                && handled.status().is_success()
+                && Box::pin(self.node.is_needed()).await
+            {
+                *handled.status_mut() = StatusCode::PRECONDITION_FAILED;
+            }
+            if let Some(admission) = request.extensions().get::<Arc<Connection>>()
+                && handled.status().is_success()
+                && Section::parse(uri.path()).is_some()
+            {
+                handled = self.account_for_page(handled, admission);
+            }
+            return handled.map(Either::Left);
+        }
+        let started = Instant::now();
+        let response = self.inner.call(request, caller).await;
+        if let Some(operation) = operation(response.extensions()) {
+            self.metrics
+                .record_request(operation, response.status().as_u16(), started.elapsed());
+            let info = response.extensions().get::<RequestInfo>();
+            if info.and_then(|it| it.error_code) == Some(ErrorCode::RequestTimeTooSkewed.as_str()) {
+                self.metrics.skewed.inc();
+            }
+            if let Some(name) = info.and_then(|it| it.extension) {
+                self.metrics.extensions.with_label_values(&[name]).inc();
+            }
+        }
+        response.map(Either::Right)
+    }
+}
+
+/// Returns the format of the metric descriptions, if the query asks for them with `list`.
+///
+/// As in MinIO, the request's `Content-Type` selects it.
+fn list_format(query: Option<&str>, headers: &HeaderMap) -> Option<ListFormat> {
+    let mut names = query?.split('&').filter_map(|pair| pair.split('=').next());
+    let format = match headers.get(CONTENT_TYPE) {
+        Some(kind) if kind == ListFormat::Json.content_type() => ListFormat::Json,
+        _ => ListFormat::Markdown,
+    };
+    names.any(|name| name == "list").then_some(format)
+}
+
+/// Evaluates a health probe and builds its HTTP response.
+pub fn probe_response(probe: Probe, view: &HealthView) -> Response<Full<Bytes>> {
+    let result = evaluate(probe, view);
+    let mut response = Response::new(Full::default());
+    *response.status_mut() =
+        StatusCode::from_u16(result.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    for (name, value) in result.headers {
+        if let Ok(value) = HeaderValue::try_from(value) {
+            response.headers_mut().insert(name, value);
+        }
+    }
+    response
+}
+
+fn forbidden(error: ScrapeError) -> Response<Full<Bytes>> {
+    let mut response = Response::new(Full::from("a valid bearer token is required\n"));
+    *response.status_mut() = StatusCode::FORBIDDEN;
+    if let ScrapeError::InvalidToken(name) = error {
+        response.extensions_mut().insert(RequestInfo {
+            error_code: Some("InvalidBearerToken"),
+            failed_login: Some(name),
+            ..RequestInfo::default()
+        });
+    }
+    response
+}
+
+/// Returns the S3 operation of a response, such as `PutObject`.
+pub fn operation(extensions: &Extensions) -> Option<&'static str> {
+    extensions.get::<RequestInfo>()?.operation
+}
+
+#[cfg(test)]
+mod tests {
+    use types::Geometry;
+
+    use super::*;
+    use crate::health::{Phase, RaftMargin, SetHealth};
+    use crate::metrics::HealSnapshot;
+
+    struct StubNode;
+
+    impl MonitoredNode for StubNode {
+        async fn is_needed(&self) -> bool {
+            false
+        }
+
+        fn health(&self) -> HealthView {
+            let geometry = Geometry::new(2, 2).unwrap();
+            let set = SetHealth {
+                id: (0, 0),
+                geometry,
+                online: 2,
+                local: 2,
+                healing: 0,
+                local_healing: 0,
+                read_only: 0,
+                local_read_only: 0,
+                full: 0,
+                local_full: 0,
+            };
+            HealthView {
+                phase: Phase::Serving,
+                sets: vec![set],
+                raft_margin: RaftMargin::Spare,
+                may_be_partitioned: false,
+                blocker: None,
+                default_classes: true,
+            }
+        }
+
+        fn metrics_snapshot(&self) -> MetricsSnapshot {
+            let (drives, buckets, slots_moving, heal) = (Vec::new(), 0, 0, HealSnapshot::default());
+            MetricsSnapshot {
+                remote_drives: Vec::new(),
+                nodes: (1, 1),
+                peers: None,
+                parity: (2, 1),
+                server: "a:1".to_owned(),
+                health: self.health(),
+                drives,
+                buckets,
+                state_usage: crate::metrics::StateUsage::default(),
+                usage: None,
+                upload_memory: (0, 0),
+                events: crate::metrics::EventSnapshot::default(),
+                keys_moved: 0,
+                lock_denials: 0,
+                governance_bypasses: 0,
+                guardrails: iam::Guardrails::default(),
+                slots_moving,
+                keys: kms::KeySourceHealth::default(),
+                is_leader: true,
+                staleness_secs: 0,
+                root_mismatch: false,
+                node_ca: cluster_state::CaVersion::default(),
+                state_degraded: false,
+                self_check: Default::default(),
+                dropped_log_lines: 0,
+                gossip_rejected: 0,
+                snapshots: cluster_state::SnapshotStats::default(),
+                certificate_expiry_s: None,
+                heal,
+                replication: Vec::new(),
+                sites: Default::default(),
+                lifecycle: store::LifecycleStats::default(),
+                queue: Vec::new(),
+                audit: Vec::new(),
+                log_webhooks: Vec::new(),
+                auth_failures: Vec::new(),
+                auth_delayed: 0,
+            }
+        }
+
+        fn may_scrape(&self, token: &str, _: &HeaderMap, _: Caller) -> Result<(), ScrapeError> {
+            (token == "good").then_some(()).ok_or(ScrapeError::Denied)
+        }
+    }
+
+    struct UnreachableService;
+
+    impl Service for UnreachableService {
+        type Body = Full<Bytes>;
+
+        async fn call(
+            &self,
+            _request: Request<IncomingBody>,
+            _caller: Caller,
+        ) -> Response<Self::Body> {
+            panic!("not reached by these tests")
+        }
+    }
+
+    fn status(
+        metrics_access: MetricsAccess,
+        method: &Method,
+        path: &str,
+        token: &str,
+    ) -> Option<u16> {
+        let router = Router::new(
+            Arc::new(StubNode),
+            Arc::new(Metrics::new()),
+            metrics_access,
+            UnreachableService,
+        );
+        let mut headers = HeaderMap::new();
+        headers.insert(AUTHORIZATION, HeaderValue::try_from(token).unwrap());
+        let caller = Caller {
+            address: ([127, 0, 0, 1], 1).into(),
+            scheme: server_http::listen::Scheme::Http,
+            is_tls13: false,
+        };
+        let result = router.try_handle(method, path, None, &headers, caller);
+        result.map(|response| response.status().as_u16())
+    }
+
+    #[test]
+    fn metrics_require_valid_token_unless_public() {
+        let good = "Bearer good";
+        let table = [
+            (MetricsAccess::Token, "", 403),
+            (MetricsAccess::Token, "Bearer x.y.z", 403),
+            (
+                MetricsAccess::Token,
+                good.trim_start_matches("Bearer "),
+                403,
+            ),
+            (MetricsAccess::Token, good, 200),
+            (MetricsAccess::Public, "", 200),
+        ];
+        for (metrics_access, token, expected) in table {
+            let status = status(
+                metrics_access,
+                &Method::GET,
+                "/minio/v2/metrics/cluster",
+                token,
+            );
+            assert_eq!(status, Some(expected), "{metrics_access:?} {token}");
+        }
+    }
+
+    #[test]
+    fn handles_probes_and_passes_other_requests_on() {
+        let table = [
+            (Method::GET, "/minio/health/live", Some(200)),
+            (Method::HEAD, "/minio/health/ready", Some(200)),
+            (Method::GET, "/minio/health/cluster", Some(503)),
+            (Method::PUT, "/minio/health/live", None),
+            (Method::GET, "/minio/health/else", None),
+            (Method::GET, "/minio", None),
+            (Method::GET, "/photos/minio/health/live", None),
+        ];
+        for (method, path, expected) in table {
+            let status = status(MetricsAccess::Token, &method, path, "");
+            assert_eq!(status, expected, "{method} {path}");
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Runs the server-side subcommands.
+
+use std::fs::File;
+use std::io::{self, Write, stdout};
+use std::sync::Arc;
+
+use release::Manifest;
+use serde_json::json;
+use server_admin::backup::{BackupError, back_up};
+use server_admin::update::{Process, RUNNING_BINARY, build_info};
+use server_config::Command;
+use server_http::tls;
+use server_node::cluster::recovery::{self, RecoverError};
+use tokio::runtime::Runtime;
+
+use crate::startup::{self, serve};
+
+/// The failure of a subcommand. Displays as one line.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    /// The server did not start.
+    #[error(transparent)]
+    Serve(#[from] startup::Error),
+    /// Recovering or restoring the cluster state failed.
+    #[error(transparent)]
+    Recover(#[from] RecoverError),
+    /// A certificate could not be created or is invalid.
+    #[error(transparent)]
+    Certs(#[from] server_host::certs::Error),
+    /// The backup could not be fetched or written.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+    /// An operating system call failed.
+    #[error("cannot start: {0}")]
+    System(#[from] io::Error),
+}
+
+/// Runs a subcommand to completion and prints its output. Creates its own async runtime.
+///
+/// # Errors
+///
+/// Returns a [`CommandError`] to print before exiting with a failure status.
+pub fn run(command: Command, process: Process) -> Result<(), CommandError> {
+    let output = match command {
+        Command::Serve(config) => return Ok(serve(*config, &Arc::new(process))?),
+        Command::Check(config) => {
+            startup::check(&config)?;
+            format!("{}\n", json!(build_info()))
+        }
+        Command::ReleaseManifest => {
+            let manifest = Manifest::describe(build_info(), File::open(RUNNING_BINARY)?)?;
+            format!("{:#}\n", json!(manifest))
+        }
+        Command::Certs(certs) => tls::command::run(&certs)?,
+        Command::Backup(contact, file) => Runtime::new()?.block_on(back_up(&contact, &file))?,
+        Command::Restore(config, file, consent) => {
+            Runtime::new()?.block_on(recovery::restore(&config, &file, consent))?
+        }
+        Command::Recover(config, recovery, consent) => {
+            Runtime::new()?.block_on(recovery::recover(&config, recovery, consent))?
+        }
+    };
+    Ok(stdout().write_all(output.as_bytes())?)
+}

@@ -1,0 +1,954 @@
+//! Builds a node from its configuration, serves requests, and shuts the components down in order.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::{
+    Deployment, IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StreamRequest,
+    StsHandler,
+};
+use cluster_state::{ClusterState, Credential};
+use drive::AUDIT_QUEUES;
+use futures_util::future::join_all;
+use kms::Keyring;
+use maintenance::{LifecycleScanner, Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
+use membership::NodeDriveStatus;
+use notify::Notifier;
+use replication::{ReplicationRules, Version};
+use s3_api::Quotas;
+use s3_types::Domains;
+use server_admin::admin_backend::ClusterAdmin;
+use server_admin::operator::NodeAdminServer;
+use server_admin::update::{Process, Updater};
+use server_config::{Config, IdentityConfig, Tls, find_local_node};
+use server_host::certs::trust::client_config;
+use server_host::profile::Profiler;
+use server_host::secret::Secret;
+use server_host::shutdown::{ServiceControl, StopSignals, hangups};
+use server_host::{interfaces, keep_blocking_thread_alive, memory_max, raise_file_limit};
+use server_http::cors::Cors;
+use server_http::counters::Metrics;
+use server_http::listen::{AlpnHandler, HttpServer, Service};
+use server_http::tls::Certificates;
+use server_node::bucket_usage::{self, UsageSnapshot};
+use server_node::cluster::initial_buckets::create_initial_buckets;
+use server_node::cluster::{
+    ClusterError, ClusterHandle, PeerAcceptor, StartedNode, start_single_node,
+};
+use server_node::drives::degraded;
+use server_node::drives::discovery::{
+    INSPECT_TIMEOUT, Topology, flush_bootstrap_files, maintain_bootstrap_files, record_pools,
+};
+use server_node::drives::drive_handle::is_online;
+use server_node::drives::reattach::{self, DriveMonitor};
+use server_node::drives::state_init::{SINGLE_NODE_ID, configured_root};
+use server_node::drives::status::drive_report;
+use server_node::heal_jobs::HealJobs;
+use server_node::keyring::{disable_core_dumps, open_keyring, spawn_key_tasks};
+use server_node::local_node::LocalNode;
+use server_node::maintenance_context::ClusterConditions;
+use server_node::node_admin_client::NodeAdminClient;
+use server_node::reloadable::{Reloadable, effective_config};
+use server_node::replicator::new_replicator;
+use server_node::s3_service::{S3Service, default_request_slots};
+use server_node::streaming::EventSources;
+use server_node::{ca_rotation, fault_tolerance, rebalance, rebuild, root_credential, status_log};
+use server_telemetry::broadcast::Broadcaster;
+use server_telemetry::delivery::DiskQueue;
+use server_telemetry::log_buffer::LogBuffer;
+use server_telemetry::log_writer::write_with_timeout;
+use server_telemetry::node_context::NodeContext;
+use server_telemetry::request_log::audit::Audit;
+use server_telemetry::request_log::{AuthFailures, RequestLogger, RequestSinks};
+use server_telemetry::router::Router;
+use server_telemetry::startup_gate::StartupGate;
+use server_telemetry::{logging, storage_trace};
+use store::{QueueRules, Store};
+use tokio::runtime::Runtime;
+use tokio::sync::{Mutex, watch};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use types::NodeId;
+
+use crate::admin_router::{AdminRouter, bucket_cors_rules};
+use crate::banner::{BannerInfo, ClientTransport, render, transport_warning};
+use crate::panic_hook;
+use crate::web_console::ConsoleListener;
+
+/// An error that prevented the server from starting.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// Logging could not be initialized.
+    #[error(transparent)]
+    Telemetry(#[from] logging::Error),
+    /// TLS certificates could not be loaded.
+    #[error(transparent)]
+    Tls(#[from] server_host::certs::Error),
+    /// The listen address could not be bound.
+    #[error(transparent)]
+    Bind(io::Error),
+    /// This node is not listed in the drive arguments.
+    #[error(transparent)]
+    Config(#[from] server_config::Error),
+    /// This node could not open its drives or the cluster state, or join its cluster.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// Erasure coding or hashing gave wrong results on this machine.
+    #[error(
+        "the erasure coding and hashing self-test failed: this machine may have faulty hardware"
+    )]
+    SelfTest,
+    /// The node must not continue, for example because it found data of a newer release.
+    #[error("{0}")]
+    Aborted(String),
+    /// An operating system call failed.
+    #[error("cannot start: {0}")]
+    System(#[from] io::Error),
+}
+
+/// Runs the server until it is stopped. Blocks.
+// The runtime is created here so that the server's futures are not compiled in the binary crate.
+pub(crate) fn serve(config: Config, process: &Arc<Process>) -> Result<(), Error> {
+    let control = Arc::<ServiceControl>::default();
+    let log_buffer = start_logging(&config)?;
+    let log = Arc::clone(&log_buffer.writer);
+    panic_hook::install(Arc::clone(&control), Arc::clone(&log));
+    let runtime = Runtime::new()?;
+    runtime.spawn(keep_blocking_thread_alive());
+    let result = runtime.block_on(async {
+        tokio::select! {
+            biased;
+            reason = control.wait_aborted() => Err(Error::Aborted(reason)),
+            result = Box::pin(run(config, &control, process, log_buffer)) => result,
+        }
+    });
+    runtime.shutdown_background();
+    log.drain();
+    match result {
+        Ok(()) if control.should_restart() => Ok(process.restart()?),
+        Err(Error::Cluster(error @ ClusterError::Detached)) => {
+            tracing::warn!(%error, "restarting to look for the offline drives again");
+            log.drain();
+            Ok(process.restart()?)
+        }
+        result => result.map(|()| process.announce_stop()),
+    }
+}
+
+/// The listening ports, and the handlers that receive the running node at the end of startup.
+struct Ports<S> {
+    certificates: Option<Arc<Certificates>>,
+    /// The bound addresses of the S3 port.
+    listening: Vec<SocketAddr>,
+    auth_failures: Arc<AuthFailures>,
+    acceptor: Option<Arc<PeerAcceptor>>,
+    admin_server: Arc<NodeAdminServer>,
+    metrics: Arc<Metrics>,
+    startup_gate: StartupGate<S>,
+    console: ConsoleListener,
+    stop_tx: watch::Sender<bool>,
+    /// Yields the number of connections that were still busy at shutdown.
+    serving: JoinHandle<usize>,
+}
+
+impl<S: Service> Ports<S> {
+    async fn open(
+        config: &Config,
+        process: &Process,
+        interfaces: &[IpAddr],
+    ) -> Result<Self, Error> {
+        let certificates = Certificates::load(&config.tls, interfaces)?;
+        let tls = tls_acceptor(config, certificates.as_ref())?;
+        let listeners = process
+            .listen("s3", &config.address)
+            .await
+            .map_err(Error::Bind)?;
+        let listening = listeners.iter().map(|listener| listener.local_addr());
+        let listening: Vec<SocketAddr> = listening.collect::<Result<_, _>>()?;
+        let auth_failures = Arc::<AuthFailures>::default();
+        let acceptor = peer_acceptor(config, interfaces, &auth_failures).await?;
+        let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
+        let handlers = alpn_handlers(acceptor.clone(), &admin_server, certificates.as_deref());
+        let (metrics, startup_gate) = (
+            Arc::new(Metrics::new()),
+            StartupGate::new(process.is_restarted()),
+        );
+        let server = HttpServer::new(
+            startup_gate.clone(),
+            tls,
+            handlers,
+            Arc::clone(&metrics),
+            &config.limits,
+        );
+        let (stop_tx, stop_rx) = watch::channel(false);
+        let console = ConsoleListener::start(config, process, &server, &stop_rx)
+            .await
+            .map_err(Error::Bind)?;
+        process.close_unused_sockets();
+        let serving = tokio::spawn(server.serve(listeners, stop_rx));
+        Ok(Self {
+            certificates,
+            listening,
+            auth_failures,
+            acceptor,
+            admin_server,
+            metrics,
+            startup_gate,
+            console,
+            stop_tx,
+            serving,
+        })
+    }
+}
+
+async fn run(
+    config: Config,
+    control: &Arc<ServiceControl>,
+    process: &Arc<Process>,
+    log_buffer: Arc<LogBuffer>,
+) -> Result<(), Error> {
+    let mut stop = StopSignals::listen(control, process.is_supervised())?;
+    let hangups = hangups()?;
+    raise_file_limit();
+    disable_core_dumps();
+    let interfaces = interfaces();
+    erasure::self_test().map_err(|_| Error::SelfTest)?;
+
+    // Start listening now: peers must be able to connect during startup.
+    let mut ports = Ports::open(&config, process, &interfaces).await?;
+    let (metrics, listening, auth_failures) = (ports.metrics, ports.listening, ports.auth_failures);
+    let (mut started, keyring, notifier) = tokio::select! {
+        started = start_node(&config, ports.acceptor.as_ref(), &listening, control) => started?,
+        () = stop.next() => return Ok(()),
+    };
+
+    // Apply the stored settings before maintenance starts, as they may extend the upload expiry.
+    let rate =
+        effective_config(&config, &started.cluster_state.view().settings.current).maintenance;
+    let (rate_tx, rate_rx) = watch::channel(rate);
+    let rate: MaintenanceConfigWatch = rate_rx.into();
+    let counters = (&*metrics, auth_failures);
+    let sources = event_sources(&config, &started, notifier, log_buffer, counters)?;
+    let telemetry = (&*metrics, &sources.sinks);
+    let mut background =
+        BackgroundTasks::start(&config, &rate, telemetry, &mut started, keyring, control);
+    let (drain, draining) = watch::channel(false);
+    let (events, port) = ((draining, sources), (listening, ports.certificates.clone()));
+    let node = build_node(&config, &started, &mut background, events, port, control);
+    let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
+    let updater = Updater::spawn(&config, &node, process);
+    ports
+        .admin_server
+        .open(Arc::clone(&node), Arc::clone(&updater), host);
+    server_node::metrics_sampler::spawn(&node, &metrics);
+    let (service, reloadable) =
+        build_service(&config, &started, &node, &updater, &metrics, rate_tx);
+    tokio::spawn(reloadable.watch_settings());
+    spawn_reporters(&node, ports.acceptor, started.previous_root.take());
+    let service = ports.console.open(&config, &node, metrics, service);
+    ports.startup_gate.open(service);
+    let transport = client_transport(ports.certificates.as_deref());
+    let generated_root = started.generated_root.take();
+    let console = ports.console.addresses;
+    announce(
+        &config,
+        transport,
+        &node,
+        generated_root,
+        interfaces,
+        console,
+    )?;
+    if let Some(certificates) = ports.certificates {
+        tokio::spawn(certificates.run_reload_loop(hangups));
+    }
+    let leave = async {
+        if !control.should_restart() {
+            process.announce_stop();
+        }
+        leave_cluster(started.cluster_handle.as_ref(), &node, &config).await;
+    };
+    tokio::select! {
+        abandoned = &mut ports.serving => {
+            if let Ok(abandoned @ 1..) = abandoned {
+                tracing::warn!(connections = abandoned, "closed busy connections at shutdown");
+            }
+        }
+        () = stop.watch(drain, leave, ports.stop_tx) => {}
+    }
+    background.stop(&started).await;
+    node.sources.sinks.audit.flush().await;
+    close(started).await;
+    Ok(())
+}
+
+/// Runs the steps of startup that change nothing. The server may be running meanwhile. Blocks.
+pub(crate) fn check(config: &Config) -> Result<(), Error> {
+    logging::filter(&config.output.filter)?;
+    erasure::self_test().map_err(|_| Error::SelfTest)?;
+    let interfaces = interfaces();
+    // The other modes generate missing files.
+    if let Tls::Files(_) = config.tls {
+        tls_acceptor(
+            config,
+            Certificates::load(&config.tls, &interfaces)?.as_ref(),
+        )?;
+    }
+    let node = match config.nodes.len() {
+        ..2 => NodeId::new(SINGLE_NODE_ID),
+        _ => Runtime::new()?.block_on(find_local_node(
+            &config.nodes,
+            &config.address,
+            &interfaces,
+        ))?,
+    };
+    Ok(server_node::cluster::check_drives(config, node)?)
+}
+
+fn start_logging(config: &Config) -> Result<Arc<LogBuffer>, Error> {
+    let log_buffer = LogBuffer::new();
+    logging::start(&config.output, &log_buffer)?;
+    // Log these first, because they may explain why startup fails or hangs.
+    for warning in &config.warnings {
+        tracing::warn!("{warning}");
+    }
+    Ok(log_buffer)
+}
+
+/// Returns the handlers of the other protocols on the S3 port: peers, operator commands and ACME.
+fn alpn_handlers(
+    acceptor: Option<Arc<PeerAcceptor>>,
+    admin_server: &Arc<NodeAdminServer>,
+    certificates: Option<&Certificates>,
+) -> Vec<Arc<dyn AlpnHandler>> {
+    let peers = acceptor.map(|acceptor| acceptor as Arc<dyn AlpnHandler>);
+    let operator: Arc<dyn AlpnHandler> = Arc::<NodeAdminServer>::clone(admin_server);
+    let acme = certificates.and_then(Certificates::acme_handler);
+    peers.into_iter().chain([operator]).chain(acme).collect()
+}
+
+/// Starts the tasks that log and audit root changes, joins, CA rotations and the cluster's status.
+fn spawn_reporters(
+    node: &Arc<LocalNode>,
+    acceptor: Option<Arc<PeerAcceptor>>,
+    old_root: Option<Credential>,
+) {
+    tokio::spawn(root_credential::watch(Arc::clone(node), old_root));
+    let sinks = Arc::clone(&node.sources.sinks);
+    tokio::spawn(server_node::cluster::audit_joins(acceptor, sinks));
+    tokio::spawn(ca_rotation::run(Arc::clone(node)));
+    tokio::spawn(status_log::run(Arc::clone(node)));
+}
+
+/// Returns a function that reports the status of all drives: from gossip in a cluster.
+fn drive_status_source(
+    topology: &Arc<Topology>,
+    cluster_handle: Option<&ClusterHandle>,
+) -> impl Fn() -> Vec<NodeDriveStatus> + use<> {
+    let members =
+        cluster_handle.map(|cluster_handle| Arc::clone(&cluster_handle.publisher.members));
+    let topology = Arc::clone(topology);
+    move || match &members {
+        Some(members) => server_node::cluster::drives_known_to_all(members),
+        None => topology
+            .local_handles()
+            .map(|handle| drive_report(handle))
+            .collect(),
+    }
+}
+
+fn tls_acceptor(
+    config: &Config,
+    certificates: Option<&Arc<Certificates>>,
+) -> Result<Option<TlsAcceptor>, Error> {
+    let clients = &config.identity.client_ca_paths;
+    let tls = certificates.map(|found| found.server_config(clients));
+    Ok(tls.transpose()?.map(|tls| TlsAcceptor::from(Arc::new(tls))))
+}
+
+fn build_node(
+    config: &Config,
+    started: &StartedNode,
+    background: &mut BackgroundTasks,
+    (draining, sources): (watch::Receiver<bool>, Arc<EventSources>),
+    (listening, certificates): (Vec<SocketAddr>, Option<Arc<Certificates>>),
+    control: &Arc<ServiceControl>,
+) -> Arc<LocalNode> {
+    let iam = iam::Iam::new(
+        Arc::clone(&started.cluster_state),
+        config.trust.staleness_max,
+    );
+    iam.set_root_disabled(config.trust.root_disabled);
+    let iam = Arc::new(iam);
+    if started.cluster_handle.is_some() {
+        let iam = Arc::clone(&iam);
+        tokio::spawn(async move { iam.run_pause_detector().await });
+    }
+    let admin_client = started.cluster_handle.as_ref().map(NodeAdminClient::new);
+    let replicator = new_replicator(
+        (&started.cluster_state, &started.store, &background.keyring),
+        admin_client.clone(),
+        &sources,
+        (&listening, certificates.is_some()),
+        &config.webhooks.ca_paths,
+    );
+    background.tasks.spawn(Arc::clone(&replicator).run());
+    let node = Arc::new(LocalNode {
+        iam,
+        replicator,
+        draining,
+        listening,
+        certificates,
+        topology: Arc::clone(&started.topology),
+        store: Arc::clone(&started.store),
+        cluster_state: Arc::clone(&started.cluster_state),
+        node_ca: Arc::clone(&started.node_ca),
+        maintenance: Arc::clone(background.maintenance.stats()),
+        keyring: Arc::clone(&background.keyring),
+        encrypts_by_default: config.keys.default_encryption.is_some(),
+        usage: background.usage.clone(),
+        control: Arc::clone(control),
+        configured_root: configured_root(config),
+        profiler: Profiler::default(),
+        samples: Default::default(),
+        heal_jobs: HealJobs::new(&started.cluster_state, &started.store),
+        sources,
+        admin_client,
+    });
+    if let Some(cluster_handle) = &started.cluster_handle {
+        cluster_handle
+            .publisher
+            .node
+            .get_or_init(|| Arc::<LocalNode>::downgrade(&node));
+    }
+    server_node::rate_limits::spawn(&node);
+    node
+}
+
+/// Returns this node's `host:port`.
+fn node_address(config: &Config, started: &StartedNode, listening: &[SocketAddr]) -> String {
+    let node_config = started
+        .cluster_handle
+        .as_ref()
+        .map(|cluster_handle| &cluster_handle.publisher.node_config);
+    let nodes = node_config.map_or(&config.nodes, |node_config| &node_config.config.nodes);
+    let configured = nodes
+        .get(&started.topology.node_id)
+        .map(ToString::to_string);
+    let listen_address = || listening.first().map(ToString::to_string);
+    configured.or_else(listen_address).unwrap_or_default()
+}
+
+/// Sets up the sources of logs, traces and audit records.
+fn event_sources(
+    config: &Config,
+    started: &StartedNode,
+    notifier: Arc<Notifier>,
+    log_buffer: Arc<LogBuffer>,
+    (metrics, auth_failures): (&Metrics, Arc<AuthFailures>),
+) -> io::Result<Arc<EventSources>> {
+    let node_info = NodeContext {
+        deployment: started.cluster_state.view().deployment.clone(),
+        node: notifier.address().to_owned(),
+        domains: Domains::new(config.domains.iter().map(String::as_str)),
+    };
+    let queue = audit_queue(config, started);
+    let sinks = Arc::new(RequestSinks {
+        trace: Broadcaster::new(),
+        auth_failures,
+        audit: Audit::new(node_info.clone(), &config.webhooks, queue, &log_buffer)?,
+    });
+    let drives = started.topology.local_handles();
+    let drives = drives.map(|handle| (handle.path(), &handle.tracer));
+    let traces = storage_trace::install(drives, &started.store, &started.cluster_state);
+    Ok(EventSources::new(
+        node_info,
+        sinks,
+        notifier,
+        Arc::clone(&metrics.admission),
+        log_buffer,
+        traces,
+    ))
+}
+
+async fn leave_cluster(cluster_handle: Option<&ClusterHandle>, node: &LocalNode, config: &Config) {
+    if let Some(cluster_handle) = cluster_handle {
+        cluster_handle.hand_over_leases().await;
+        // Stop remote writes first. Otherwise a write between the end of healing and the withdrawal
+        // could depend on these drives.
+        cluster_handle.stop_remote_writes().await;
+        node.wait_until_unneeded(config.limits.shutdown_timeout)
+            .await;
+        cluster_handle
+            .withdraw_drives(config.limits.shutdown_timeout)
+            .await;
+    }
+}
+
+/// Creates the acceptor for peer connections, unless this is a single node.
+async fn peer_acceptor(
+    config: &Config,
+    interfaces: &[IpAddr],
+    auth_failures: &Arc<AuthFailures>,
+) -> Result<Option<Arc<PeerAcceptor>>, Error> {
+    if config.nodes.len() < 2 {
+        return Ok(None);
+    }
+    let configured_id = find_local_node(&config.nodes, &config.address, interfaces).await?;
+    Ok(Some(PeerAcceptor::new(
+        configured_id,
+        Arc::clone(auth_failures),
+    )?))
+}
+
+async fn start_node(
+    config: &Config,
+    acceptor: Option<&Arc<PeerAcceptor>>,
+    listening: &[SocketAddr],
+    control: &Arc<ServiceControl>,
+) -> Result<(StartedNode, Arc<Keyring>, Arc<Notifier>), Error> {
+    let started = match acceptor {
+        Some(acceptor) => server_node::cluster::start_node(config, acceptor, control).await?,
+        None => start_single_node(config, control).await?,
+    };
+    let notifier = start_notifier(config, &started, listening);
+    let rules = queue_rules(config, &started, &notifier);
+    started.store.queue().set_rules(rules);
+    store_format_level(&started).await;
+    let keyring = open_keyring(config, &started).await;
+    create_initial_buckets(&started).await;
+    Ok((started, keyring, notifier))
+}
+
+/// Returns the rules that select the entries of the durable queue.
+fn queue_rules(
+    config: &Config,
+    started: &StartedNode,
+    notifier: &Arc<Notifier>,
+) -> Vec<Arc<dyn QueueRules>> {
+    let replication = ReplicationRules::new(&started.cluster_state, config.replication_queue_limit);
+    vec![Arc::<Notifier>::clone(notifier), Arc::new(replication)]
+}
+
+/// Creates the notifier with its targets, so that their limits apply to the first write.
+fn start_notifier(
+    config: &Config,
+    started: &StartedNode,
+    listening: &[SocketAddr],
+) -> Arc<Notifier> {
+    let scheme = if config.tls == Tls::Plain {
+        "http"
+    } else {
+        "https"
+    };
+    let endpoint = format!("{scheme}://{}", node_address(config, started, listening));
+    let notifier = Notifier::new(&started.cluster_state, endpoint);
+    let config = effective_config(config, &started.cluster_state.view().settings.current);
+    configure_notifier(&notifier, &started.store, &config);
+    notifier
+}
+
+fn configure_notifier(notifier: &Arc<Notifier>, store: &Arc<Store>, config: &Config) {
+    let settings = (config.region.as_deref(), &config.notify_targets[..]);
+    let ca_paths = config.webhooks.ca_paths.clone();
+    notifier.configure(store, settings, move || client_config(&ca_paths));
+}
+
+/// Marks new drives with the cluster's format level. The drive probes retry any that fail or hang.
+async fn store_format_level(started: &StartedNode) {
+    let level = started.cluster_state.view().format_level;
+    let drives = started.topology.local_handles().filter_map(|it| it.local());
+    let writes = drives.map(|drive| drive.raise_format_level(level));
+    let _ = timeout(INSPECT_TIMEOUT, join_all(writes)).await;
+}
+
+type ApiStack = Cors<AdminRouter<Router<LocalNode, S3Service>>>;
+
+/// Builds the HTTP service: admin API, health probes, metrics and S3. Also returns the handle that
+/// rebuilds it when settings change.
+fn build_service(
+    config: &Config,
+    started: &StartedNode,
+    node: &Arc<LocalNode>,
+    updater: &Arc<Updater>,
+    metrics: &Arc<Metrics>,
+    rate: watch::Sender<MaintenanceConfig>,
+) -> (
+    RequestLogger<Arc<Reloadable<ApiStack>>>,
+    Arc<Reloadable<ApiStack>>,
+) {
+    let backend = ClusterAdmin::new(config, node, updater, started.cluster_handle.as_ref());
+    let backend: Arc<dyn Deployment> = Arc::new(backend);
+    let usage = node.usage.clone();
+    let quotas = Quotas::new(Box::new(move |bucket| usage.borrow().bytes(bucket)));
+    let (slots, quotas) = (default_request_slots(memory_max()), Arc::new(quotas));
+    let sinks = Arc::clone(&node.sources.sinks);
+    let (node, metrics) = (Arc::clone(node), Arc::clone(metrics));
+    let reloadable = Reloadable::new(config.clone(), &started.cluster_state, move |config| {
+        rate.send_replace(config.maintenance);
+        apply_settings(&node, config);
+        let mut tasks = JoinSet::new();
+        let ldap = start_ldap(&config.identity, &node.cluster_state, &mut tasks);
+        let admin = admin_api::AdminHandler::new(
+            Arc::clone(&node.iam),
+            Arc::clone(&node.cluster_state),
+            Arc::clone(&backend),
+            Arc::clone(&node.keyring),
+            ldap.clone(),
+        );
+        let sts = StsHandler::new(
+            Arc::clone(&node.iam),
+            Arc::clone(&node.cluster_state),
+            config.limits.session_duration,
+            identity_providers(&config.identity, ldap),
+        );
+        let events = Arc::clone(&backend);
+        let s3 = S3Service::new(
+            s3_api::S3Handler::new(s3_api::S3HandlerConfig {
+                store: Arc::clone(&node.store),
+                cluster_state: Arc::clone(&node.cluster_state),
+                iam: Arc::clone(&node.iam),
+                keyring: Arc::clone(&node.keyring),
+                replicator: Arc::clone(&node.replicator),
+                encryption: config.keys.default_encryption.clone(),
+                region: config.region.clone(),
+                domains: Domains::new(config.domains.iter().map(String::as_str)),
+                body_idle_timeout: config.limits.idle_timeout,
+                quotas: Arc::clone(&quotas),
+                notifier: Arc::clone(&node.sources.notifier),
+                subscribe: Box::new(move |it| events.subscribe(StreamRequest::Listen(it))),
+            }),
+            Arc::clone(&metrics),
+            slots,
+            &config.limits,
+            node.control.frozen(),
+        );
+        let bucket_rules = bucket_cors_rules(config, &node.cluster_state);
+        let (node, metrics) = (Arc::clone(&node), Arc::clone(&metrics));
+        let preflights = metrics.preflights.clone();
+        let service = Router::new(node, metrics, config.metrics, s3);
+        let inner = AdminRouter::new(admin, sts, service, tasks);
+        let origins = config.cors_origins.clone();
+        Cors {
+            origins,
+            bucket_rules,
+            preflights,
+            inner,
+        }
+    });
+    let observed = RequestLogger::new(config.trust.proxies.clone(), Arc::clone(&reloadable), sinks);
+    (observed, reloadable)
+}
+
+/// Passes changed settings to the components that are not rebuilt.
+fn apply_settings(node: &LocalNode, config: &Config) {
+    node.cluster_state.set_limits(config.state_limits);
+    node.iam.set_root_disabled(config.trust.root_disabled);
+    node.iam.set_guardrails(config.trust.guardrails);
+    for pool in &config.pools {
+        if let Some(set) = node.topology.sets.iter().find(|it| it.pattern == pool.args) {
+            node.store.set_classes(set.id.0, pool.classes);
+        }
+    }
+    if let Err(error) = node.sources.sinks.audit.reconfigure(&config.webhooks) {
+        tracing::error!(%error, "failed to configure a webhook");
+    }
+    configure_notifier(&node.sources.notifier, &node.store, config);
+}
+
+/// Creates the LDAP client, if configured, and spawns its user refresh on `tasks`.
+fn start_ldap(
+    providers: &IdentityConfig,
+    cluster_state: &Arc<ClusterState>,
+    tasks: &mut JoinSet<()>,
+) -> Option<Arc<LdapProvider>> {
+    let ldap = providers.ldap.clone()?;
+    let tls = client_config(&providers.ca_paths);
+    let ldap = Arc::new(LdapProvider::new(ldap, tls));
+    tasks.spawn(Arc::clone(&ldap).run_sync(Arc::clone(cluster_state)));
+    Some(ldap)
+}
+
+/// Collects the configured external identity providers.
+fn identity_providers(
+    providers: &IdentityConfig,
+    ldap: Option<Arc<LdapProvider>>,
+) -> IdentityProviders {
+    let certificates = !providers.client_ca_paths.is_empty();
+    if providers.oidc.is_empty() && providers.plugin.is_none() {
+        return IdentityProviders {
+            ldap,
+            certificates,
+            ..IdentityProviders::default()
+        };
+    }
+    let tls = client_config(&providers.ca_paths);
+    let openid = providers.oidc.iter();
+    let openid = openid.map(|provider| OidcProvider::new(provider.clone(), tls.clone()));
+    let plugin = providers.plugin.clone();
+    IdentityProviders {
+        oidc: openid.collect(),
+        ldap,
+        plugin: plugin.map(|plugin| IdentityPlugin::new(plugin, tls)),
+        certificates,
+    }
+}
+
+/// Time limit for flushing and closing the drives.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The node's background work.
+struct BackgroundTasks {
+    maintenance: Maintenance,
+    /// Drive probes, usage counting, key jobs, lease renewal and rebalancing.
+    tasks: JoinSet<()>,
+    usage: watch::Receiver<UsageSnapshot>,
+    keyring: Arc<Keyring>,
+}
+
+impl BackgroundTasks {
+    /// Starts healing, scrubbing, rebuild tracking, drive monitoring and the other background
+    /// tasks.
+    fn start(
+        config: &Config,
+        rate_limits: &MaintenanceConfigWatch,
+        telemetry: (&Metrics, &Arc<RequestSinks>),
+        started: &mut StartedNode,
+        keyring: Arc<Keyring>,
+        control: &Arc<ServiceControl>,
+    ) -> Self {
+        let follower = started.follower.take();
+        let StartedNode {
+            topology,
+            cluster_state,
+            store,
+            cluster_handle,
+            ..
+        } = &*started;
+        let admin_client = cluster_handle.as_ref().map(NodeAdminClient::new);
+        let mut tasks = spawn_drive_monitors(started, control);
+        let maintenance = start_maintenance(config, rate_limits, telemetry, started, &mut tasks);
+        tokio::spawn(rebuild::run(
+            Arc::clone(topology),
+            Arc::clone(cluster_state),
+            Arc::clone(store),
+            Arc::clone(maintenance.stats()),
+            admin_client.clone(),
+            maintenance.up_to_date_drives(),
+        ));
+        if let Some(follower) = follower {
+            let (cluster_state, store) = (Arc::clone(cluster_state), Arc::clone(store));
+            tasks.spawn(follower.run(cluster_state, store, watch::Sender::new(0)));
+        }
+        let drives = drive_status_source(topology, cluster_handle.as_ref());
+        let (topology, cluster_state, store) = (
+            Arc::clone(topology),
+            Arc::clone(cluster_state),
+            Arc::clone(store),
+        );
+        let usage = spawn_usage_tasks(started, admin_client.clone(), &mut tasks);
+        let components = (&cluster_state, &store, admin_client);
+        spawn_key_tasks((config, &keyring), components, rate_limits, &mut tasks);
+        let used = keyring.watch_used_keys();
+        tasks.spawn(maintain_bootstrap_files(
+            Arc::clone(&topology),
+            Arc::clone(&cluster_state),
+            used,
+        ));
+        tasks.spawn(record_pools(
+            Arc::clone(&topology),
+            Arc::clone(&cluster_state),
+        ));
+        tasks.spawn(maintenance::cancel_stale_deletions(Arc::clone(
+            &cluster_state,
+        )));
+        let stats = Arc::clone(maintenance.stats());
+        tasks.spawn(maintenance::renew_leases(
+            Arc::clone(&cluster_state),
+            Arc::clone(&store),
+            stats,
+        ));
+        tasks.spawn(rebalance::run(
+            topology,
+            cluster_state,
+            store,
+            Box::new(drives),
+            usage.clone(),
+        ));
+        Self {
+            maintenance,
+            tasks,
+            usage,
+            keyring,
+        }
+    }
+
+    async fn stop(mut self, started: &StartedNode) {
+        self.tasks.shutdown().await;
+        started.store.queue().flush().await;
+        let used = self.keyring.watch_used_keys().borrow().clone();
+        flush_bootstrap_files(&started.topology, &started.cluster_state, used).await;
+        self.maintenance.stop().await;
+    }
+}
+
+/// Starts healing, scrubbing and upload expiry, and spawns the durable queue and the lifecycle
+/// scanner on `tasks`.
+fn start_maintenance(
+    config: &Config,
+    rate_limits: &MaintenanceConfigWatch,
+    (metrics, sinks): (&Metrics, &Arc<RequestSinks>),
+    started: &StartedNode,
+    tasks: &mut JoinSet<()>,
+) -> Maintenance {
+    let conditions = ClusterConditions::new(started, &metrics.demand);
+    let sinks = Arc::clone(sinks);
+    let scanner = LifecycleScanner::new(
+        Arc::clone(&started.cluster_state),
+        Arc::clone(&started.store),
+        Arc::<ClusterConditions>::clone(&conditions),
+        config.lifecycle_day,
+        Box::new(move |bucket, change| sinks.audit.record_expiry(bucket, change)),
+        |bucket, key, header, metadata, is_queued| {
+            Version::new(bucket, key, header, metadata).is_unreplicated(is_queued)
+        },
+    );
+    tasks.spawn(started.store.queue().run());
+    tasks.spawn(scanner.run());
+    Maintenance::start_with_environment(Arc::clone(&started.store), rate_limits.clone(), conditions)
+}
+
+/// Starts the tasks that reattach drives, and restart a read-only node once it has enough of them.
+fn spawn_drive_monitors(started: &StartedNode, control: &Arc<ServiceControl>) -> JoinSet<()> {
+    let mut tasks = reattach::spawn_probes(&Arc::new(DriveMonitor {
+        topology: Arc::clone(&started.topology),
+        cluster_state: Arc::clone(&started.cluster_state),
+        store: Arc::clone(&started.store),
+        close_lock: Mutex::default(),
+        control: Arc::clone(control),
+    }));
+    tasks.spawn(degraded::restart_when_recovered(
+        Arc::clone(&started.topology),
+        Arc::clone(&started.cluster_state),
+        Arc::clone(control),
+    ));
+    tasks
+}
+
+/// Starts the tasks that count bucket usage, and returns a receiver for their results.
+fn spawn_usage_tasks(
+    started: &StartedNode,
+    admin_client: Option<NodeAdminClient>,
+    tasks: &mut JoinSet<()>,
+) -> watch::Receiver<UsageSnapshot> {
+    let (usage_tx, usage) = watch::channel(UsageSnapshot::default());
+    if let Some(client) = admin_client.clone() {
+        tasks.spawn(bucket_usage::follow_leader(
+            Arc::clone(&started.cluster_state),
+            client,
+            usage_tx.clone(),
+        ));
+    }
+    tasks.spawn(bucket_usage::run_full_counts(Arc::clone(&started.topology)));
+    tasks.spawn(bucket_usage::run_collector(
+        Arc::clone(&started.cluster_state),
+        (Arc::clone(&started.topology), Arc::clone(&started.store)),
+        admin_client,
+        usage_tx,
+    ));
+    usage
+}
+
+/// Stops the cluster tasks and Raft, then flushes and closes the drives.
+async fn close(started: StartedNode) {
+    started.store.flush_watermarks();
+    if let Some(cluster_handle) = started.cluster_handle {
+        cluster_handle.shutdown().await;
+    }
+    let (cluster_state, topology) = (&started.cluster_state, &started.topology);
+    let drives = async {
+        cluster_state.close().await;
+        topology.close().await;
+    };
+    if timeout(CLOSE_TIMEOUT, drives).await.is_err() {
+        tracing::warn!("timed out closing a drive; its log will be replayed at the next start");
+        // Dropping a drive joins its threads, one of which is hung. Leak it so that the process can
+        // exit.
+        std::mem::forget(Arc::clone(topology));
+    }
+}
+
+/// Returns the connection method that the banner shows.
+fn client_transport(certificates: Option<&Certificates>) -> ClientTransport {
+    match certificates.map(Certificates::generated_ca_path) {
+        None => ClientTransport::Http,
+        Some(None) => ClientTransport::Https,
+        Some(Some(path)) => ClientTransport::GeneratedCa(path),
+    }
+}
+
+/// Logs configuration warnings, notifies the service manager and prints the banner.
+fn announce(
+    config: &Config,
+    transport: ClientTransport,
+    node: &LocalNode,
+    generated_root: Option<Credential>,
+    interfaces: Vec<IpAddr>,
+    console: Vec<SocketAddr>,
+) -> io::Result<()> {
+    let warnings = [
+        transport_warning(&transport),
+        fault_tolerance::layout_warning(node),
+    ];
+    for warning in warnings.into_iter().flatten() {
+        tracing::warn!("{warning}");
+    }
+    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+        tracing::warn!(%error, "failed to notify the service manager of readiness");
+    }
+    let sets = &node.topology.sets;
+    let root = node.cluster_state.view().root.clone();
+    let info = BannerInfo {
+        release_build: env!("BUILD_PROFILE") == "release",
+        listening: node.listening.clone(),
+        console,
+        interfaces,
+        transport,
+        root_user: root.map_or_else(String::new, |root| root.access_key),
+        new_password: generated_root.map(|generated_root| Secret::new(generated_root.secret_key)),
+        drives: (
+            node.topology
+                .handles()
+                .filter(|handle| is_online(handle))
+                .count(),
+            node.topology.handles().count(),
+        ),
+        sets: sets.len(),
+        pools: node.topology.pools().len(),
+        tolerance: fault_tolerance::nominal(node),
+        secret_location: node.topology.secret_location.backup_advice(),
+        root_disabled: config.trust.root_disabled,
+    };
+    write_with_timeout(io::stdout(), render(config.output.banner, &info))?;
+    // Test fixtures written for MinIO's container wait for this exact text.
+    tracing::info!("S3 API: ready");
+    Ok(())
+}
+
+/// Selects where audit records are queued: in the state directory, or else on an online local
+/// drive.
+fn audit_queue(config: &Config, started: &StartedNode) -> DiskQueue {
+    let (state, topology) = (config.state_dir.clone(), Arc::clone(&started.topology));
+    let dirs = move || -> Vec<PathBuf> {
+        let drives = topology.local_handles().filter(|handle| is_online(handle));
+        let roots = state
+            .as_deref()
+            .into_iter()
+            .chain(drives.map(|handle| handle.path()));
+        roots.map(|root| root.join(AUDIT_QUEUES)).collect()
+    };
+    DiskQueue::new(started.cluster_state.keyring_root(), Arc::new(dirs))
+}

@@ -1,0 +1,168 @@
+//! Connects the web console to its port, the API stack and the cluster state.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::OidcProvider;
+use cluster_state::ClusterState;
+use console::{
+    ApiSettings, AssetPack, Backend, BrowserSupport, Console, ConsoleOptions, ConsoleResponse,
+    CookieKey,
+};
+use futures_util::future::BoxFuture;
+use http::Request;
+use http_body_util::BodyExt;
+use iam::IncomingBody;
+use parking_lot::Mutex;
+use server_admin::update::Process;
+use server_config::Config;
+use server_host::certs::trust::client_config;
+use server_http::counters::Metrics;
+use server_http::listen::{Caller, HttpServer, Service};
+use server_node::local_node::LocalNode;
+use server_node::reloadable::effective_config;
+use server_telemetry::startup_gate::StartupGate;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use types::Timestamp;
+
+/// The browser application, as listed by `build.rs`.
+const ASSETS: AssetPack = include!(concat!(env!("OUT_DIR"), "/console_assets.rs"));
+/// The region to sign for if the server accepts any.
+const DEFAULT_REGION: &str = "us-east-1";
+/// How often to check that a session signing key exists.
+const SESSION_KEY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The console port.
+pub(crate) struct ConsoleListener {
+    gate: StartupGate<Console>,
+    /// Empty if the console is off.
+    pub(crate) addresses: Vec<SocketAddr>,
+}
+
+impl ConsoleListener {
+    /// Starts listening, if configured, with the TLS settings and limits of `server`.
+    pub(crate) async fn start(
+        config: &Config,
+        process: &Process,
+        server: &HttpServer<impl Service>,
+        stop: &watch::Receiver<bool>,
+    ) -> io::Result<Self> {
+        let mut console = Self {
+            gate: StartupGate::new(process.is_restarted()),
+            addresses: Vec::new(),
+        };
+        if let Some(address) = &config.console.address {
+            let listeners = process.listen("console", address).await?;
+            console.addresses = listeners.iter().flat_map(|it| it.local_addr()).collect();
+            let server = server.with_service(console.gate.clone());
+            tokio::spawn(server.serve(listeners, stop.clone()));
+        }
+        Ok(console)
+    }
+
+    /// Starts serving the console through `api`, and returns the service for the S3 port.
+    pub(crate) fn open<S: Service>(
+        &self,
+        config: &Config,
+        node: &LocalNode,
+        metrics: Arc<Metrics>,
+        api: S,
+    ) -> BrowserSupport<Arc<S>> {
+        let (api, port) = (Arc::new(api), self.addresses.first().map(SocketAddr::port));
+        if port.is_some() {
+            let backend: Arc<dyn Backend> = Arc::new(NodeBackend {
+                api: Arc::clone(&api),
+                config: config.clone(),
+                cluster_state: Arc::clone(&node.cluster_state),
+                settings: Mutex::default(),
+            });
+            tokio::spawn(maintain_session_key(Arc::clone(&backend)));
+            let options = ConsoleOptions {
+                config: config.console.clone(),
+                proxies: config.trust.proxies.clone(),
+                deployment: node.cluster_state.view().deployment.clone(),
+                s3_port: node.listening.first().map_or(0, SocketAddr::port),
+                assets: ASSETS,
+                metrics,
+            };
+            self.gate.open(Console::new(options, backend));
+        }
+        BrowserSupport::new(api, config.console.clone(), port)
+    }
+}
+
+/// Creates the first session signing key in advance, so that sign-in works without a Raft quorum.
+async fn maintain_session_key(backend: Arc<dyn Backend>) {
+    let mut known = None;
+    loop {
+        // Revoking all sessions discards the keys.
+        if known.and_then(|id| backend.cookie_key(id)).is_none() {
+            known = backend.current_cookie_key().await.map(|key| key.id);
+        }
+        sleep(SESSION_KEY_CHECK_INTERVAL).await;
+    }
+}
+
+struct NodeBackend<S> {
+    api: Arc<S>,
+    config: Config,
+    cluster_state: Arc<ClusterState>,
+    /// The cached settings and their revision.
+    settings: Mutex<Option<(u64, Arc<ApiSettings>)>>,
+}
+
+impl<S: Service> Backend for NodeBackend<S> {
+    fn call(
+        &self,
+        request: Request<IncomingBody>,
+        caller: Caller,
+    ) -> BoxFuture<'_, ConsoleResponse> {
+        Box::pin(async move {
+            let response = self.api.call(request, caller).await;
+            response.map(|body| body.map_err(Into::into).boxed_unsync())
+        })
+    }
+
+    fn now(&self) -> Timestamp {
+        self.cluster_state.now()
+    }
+
+    fn settings(&self) -> Arc<ApiSettings> {
+        let mut cached = self.settings.lock();
+        let state = self.cluster_state.view();
+        let revision = &state.settings.current;
+        cached.take_if(|(id, _)| *id != revision.id);
+        let (_, settings) = cached.get_or_insert_with(|| {
+            let config = effective_config(&self.config, revision);
+            (revision.id, Arc::new(api_settings(config)))
+        });
+        Arc::clone(settings)
+    }
+
+    fn current_cookie_key(&self) -> BoxFuture<'_, Option<CookieKey>> {
+        Box::pin(async move {
+            let now = self.cluster_state.now();
+            let (id, _) = self.cluster_state.session_key(now).await.ok()?;
+            self.cookie_key(id)
+        })
+    }
+
+    fn cookie_key(&self, id: u64) -> Option<CookieKey> {
+        let state = self.cluster_state.view();
+        let bytes = state.session_keys.get(id)?.derive_cookie_key();
+        Some(CookieKey { id, bytes })
+    }
+}
+
+fn api_settings(config: Config) -> ApiSettings {
+    let identity = config.identity;
+    let provider = |oidc| OidcProvider::new(oidc, client_config(&identity.ca_paths));
+    ApiSettings {
+        region: config.region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+        has_ldap: identity.ldap.is_some(),
+        oidc: identity.oidc.into_iter().map(provider).collect(),
+    }
+}

@@ -1,0 +1,52 @@
+//! The files of a drive outside its log and index: the identity, bootstrap files and shard files.
+//!
+//! This module handles paths, bytes and syncs. It does not interpret records or erasure codes.
+
+mod aligned;
+mod bootstrap_file;
+mod buffer_pool;
+mod directories;
+mod format;
+mod fs_util;
+#[cfg(feature = "fuzz")]
+pub(crate) mod fuzz;
+mod gather;
+mod header;
+mod identity;
+mod inspect;
+#[cfg(test)]
+mod mount_tests;
+mod open_files;
+mod probe;
+mod root;
+mod shards;
+#[cfg(test)]
+mod shards_tests;
+mod speed;
+mod staging;
+mod staging_queue;
+#[cfg(test)]
+mod staging_queue_tests;
+mod syncs;
+#[cfg(test)]
+mod temp_dir;
+#[cfg(test)]
+mod test_mount;
+mod walk;
+mod workers;
+
+pub use bootstrap_file::BootstrapFile;
+pub use format::{FormatError, format, unformat};
+pub use identity::DriveFormat;
+pub use inspect::{PathState, inspect, inspect_unused, precreated_buckets};
+pub(crate) use open_files::OpenFileCache;
+pub(crate) use root::{DiskSpace, DriveRoot, MountMode};
+pub(crate) use shards::{MAX_OPEN_FILES, PublishedFile, ShardFiles};
+pub use speed::measure_speed;
+pub(crate) use staging_queue::StagingQueue;
+#[cfg(test)]
+pub(crate) use temp_dir::TempDir;
+#[cfg(test)]
+pub(crate) use test_mount::TestMount;
+pub(crate) use walk::{ShardFileEntry, ShardFileIter};
+pub(crate) use workers::Workers;
