@@ -195,6 +195,7 @@ def test_conditional_get_returns_validators(server):
         ({"if-modified-since": "yesterday"}, 200),
         ({"if-unmodified-since": date(0)}, 200),
         ({"if-unmodified-since": date(-1)}, 412),
+        ({"if-unmodified-since": "Wed, 31 Dec 1969 23:59:59 GMT"}, 412),
         ({"if-match": etag, "if-unmodified-since": date(-9)}, 200),
         ({"if-match": "*"}, 200),
         ({"if-match": '"x"'}, 412),

@@ -5,7 +5,7 @@ use types::Timestamp;
 
 use crate::error::{ErrorCode, S3Error};
 use crate::header_value::{header_text, non_empty_header};
-use crate::time::parse_http_date;
+use crate::time::{parse_http_date, parse_http_date_saturating};
 
 /// A list of unquoted ETags, or `*`. Weak ETags compare like strong ones, since S3 issues only
 /// strong ones.
@@ -113,7 +113,7 @@ impl ReadConditions {
                 .and_then(parse_http_date),
             if_unmodified_since: header_text(headers, unmodified)?
                 .as_deref()
-                .and_then(parse_http_date),
+                .and_then(parse_http_date_saturating),
         })
     }
 
@@ -311,6 +311,19 @@ mod tests {
         assert_eq!(code(&expected, None), Err(ErrorCode::NoSuchKey));
         assert_eq!(code(&expected, Some("aa")), Ok(()));
         assert!(WriteConditions::default().is_empty());
+    }
+
+    #[test]
+    fn if_unmodified_since_before_1970_fails_unless_the_date_is_invalid() {
+        let holds = |date| {
+            let date = http::HeaderValue::from_static(date);
+            let headers = HeaderMap::from_iter([(http::header::IF_UNMODIFIED_SINCE, date)]);
+            let conditions = ReadConditions::from_headers(&headers).unwrap();
+            conditions.check("aa", Timestamp::from_millis(1000)).is_ok()
+        };
+        assert!(!holds("Wed, 31 Dec 1969 23:59:59 GMT"));
+        assert!(!holds("Thu, 29 Feb 1968 00:00:00 GMT"));
+        assert!(holds("Thu, 29 Feb 1900 00:00:00 GMT"));
     }
 
     #[test]

@@ -45,6 +45,23 @@ pub fn http_date(at: Timestamp) -> String {
 /// Parses the three date formats of RFC 9110, section 5.6.7. The weekday is ignored, and two-digit
 /// years map to 1970 to 2069.
 pub fn parse_http_date(text: &str) -> Option<Timestamp> {
+    let (date, clock) = split_http_date(text)?;
+    to_timestamp(date, clock)
+}
+
+/// Like [`parse_http_date`], but returns the Unix epoch for a valid date before it.
+pub(crate) fn parse_http_date_saturating(text: &str) -> Option<Timestamp> {
+    let ([year, month, day], clock) = split_http_date(text)?;
+    if year >= 1970 {
+        return to_timestamp([year, month, day], clock);
+    }
+    // The calendar repeats every 400 years, so this validates the date.
+    to_timestamp([year + 2000, month, day], clock)?;
+    Some(Timestamp::from_millis(0))
+}
+
+/// Returns the year, month and day of an HTTP date, and its `HH:MM:SS`.
+fn split_http_date(text: &str) -> Option<([i16; 3], &str)> {
     let words: Vec<&str> = text
         .split([' ', ',', '-'])
         .filter(|word| !word.is_empty())
@@ -61,7 +78,7 @@ pub fn parse_http_date(text: &str) -> Option<Timestamp> {
         _ => return None,
     };
     let month = MONTHS.iter().position(|name| name == month)?;
-    to_timestamp([year, i16::try_from(month).ok()? + 1, number(day)?], clock)
+    Some(([year, i16::try_from(month).ok()? + 1, number(day)?], clock))
 }
 
 /// Parses the `Date` of a signed request: an HTTP date, an RFC 2822 date in any zone, or ISO 8601.
