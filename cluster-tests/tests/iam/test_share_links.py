@@ -34,6 +34,8 @@ def test_links_grant_only_their_target(server):
         "list outside": ("list_objects_v2", {"Prefix": "ab/"}),
         "list all": ("list_objects_v2", {}),
         "put": ("put_object", {"Key": "a*/new"}),
+        "put with tags": ("put_object", {"Key": "a*/new", "Tagging": "public=yes"}),
+        "multipart with tags": ("create_multipart_upload", {"Key": "a*/new", "Tagging": "public=yes"}),
         "put outside": ("put_object", {"Key": "ab/new"}),
         "copy": ("copy_object", {"Key": "a*/copy", "CopySource": f"{bucket}/ab/c"}),
         "delete": ("delete_object", {"Key": key}),

@@ -47,6 +47,14 @@ pub(super) fn build(target: &LinkTarget) -> Value {
             "Condition": { "StringLike": { "s3:prefix": format!("{key}*") } },
         }));
     }
+    if target.kind == LinkKind::Upload {
+        // Tags can grant access to others, and an upload may set them unless that is denied.
+        statements.push(json!({
+            "Effect": "Deny",
+            "Action": "s3:PutObjectTagging",
+            "Resource": format!("{bucket}/*"),
+        }));
+    }
     json!({ "Version": "2012-10-17", "Statement": statements })
 }
 
