@@ -24,7 +24,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use admin_api::{HostMemory, HostMetrics};
 use procfs::net::InterfaceDeviceStatus;
-use procfs::{Current, CurrentSI, FromBufRead, KernelStats, Meminfo, ProcError, ProcessCGroups};
+use procfs::{Current, CurrentSI, FromBufRead, KernelStats, ProcessCGroups};
 use rustix::fs::{major, minor};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::system::{sysinfo, uname};
@@ -57,7 +57,7 @@ pub fn host_metrics() -> HostMetrics {
         processors: available_parallelism().map_or(1, usize::from),
         cpu_time_ms: KernelStats::current().map_or([0; 3], cpu_time_ms),
         load: info.loads.map(|load| load * 100 / LOAD_UNIT),
-        memory: Meminfo::current().map(host_memory).unwrap_or_default(),
+        memory: host_memory(),
         traffic: InterfaceDeviceStatus::current().map_or([0; 2], external_traffic),
         system: [
             text(system.sysname()),
@@ -95,14 +95,7 @@ pub fn descriptors_max() -> u64 {
 /// Returns the memory available in bytes: physical memory or the lowest cgroup limit. See
 /// cgroups(7).
 pub fn memory_max() -> u64 {
-    let physical = match Meminfo::current() {
-        Ok(info) => Some(info.mem_total),
-        // The parser rejects a file that lacks any standard field, as a sandbox's may.
-        Err(ProcError::InternalError(_)) => {
-            Some(sysinfo().totalram * u64::from(sysinfo().mem_unit))
-        }
-        Err(_) => None,
-    };
+    let physical = Some(host_memory().total);
     memory_max_with(physical, |path| read_to_string(path).unwrap_or_default())
 }
 
@@ -145,13 +138,28 @@ fn cpu_time_ms(KernelStats { total, .. }: KernelStats) -> [u64; 3] {
     ]
 }
 
-fn host_memory(info: Meminfo) -> HostMemory {
+fn host_memory() -> HostMemory {
+    parse_meminfo(&read_to_string("/proc/meminfo").unwrap_or_default())
+}
+
+fn parse_meminfo(text: &str) -> HostMemory {
     HostMemory {
-        total: info.mem_total,
-        free: info.mem_free,
-        available: info.mem_available.unwrap_or(0),
-        cached: info.cached,
+        total: parse_proc_size(text, "MemTotal"),
+        free: parse_proc_size(text, "MemFree"),
+        available: parse_proc_size(text, "MemAvailable"),
+        cached: parse_proc_size(text, "Cached"),
     }
+}
+
+/// Returns the bytes in the line `NAME: N kB` of a file in `/proc`, or 0 if there is none.
+///
+/// The parsers of `procfs` reject a file that lacks any standard field, as a sandbox's may.
+pub fn parse_proc_size(text: &str, name: &str) -> u64 {
+    let kib = text.lines().find_map(|line| {
+        let value = line.strip_prefix(name)?.strip_prefix(':')?;
+        value.split_whitespace().next()?.parse::<u64>().ok()
+    });
+    kib.unwrap_or(0).saturating_mul(1024)
 }
 
 /// Sums the bytes received and sent, excluding loopback.
@@ -194,9 +202,7 @@ mod tests {
         let stat = KernelStats::from_buf_read(stat.as_bytes(), current_system_info()).unwrap();
         assert_eq!(cpu_time_ms(stat), [3000, 500, 50_000]);
         let info = "MemTotal:  10 kB\nMemFree:    2 kB\nMemAvailable:  7 kB\nBuffers: 1 kB\nCached:  4 kB\nSwapCached: 9 kB\n";
-        // The parser requires a complete file, and uses the last line with each name.
-        let info = read_to_string("/proc/meminfo").unwrap() + info;
-        let memory = host_memory(Meminfo::from_buf_read(info.as_bytes()).unwrap());
+        let memory = parse_meminfo(info);
         assert_eq!(
             [memory.total, memory.free, memory.available, memory.cached],
             [10, 2, 7, 4].map(|kib| kib * 1024)

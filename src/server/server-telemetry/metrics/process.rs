@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-use procfs::process::{Io, LimitValue, Limits, Stat, Status};
+use procfs::process::{Io, LimitValue, Limits, Stat};
 use procfs::{FromRead, ticks_per_second};
+use server_host::parse_proc_size;
 
 /// The resource usage of a process. Unavailable values are zero.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -29,9 +30,9 @@ impl ProcessStats {
         if let Ok(stat) = Stat::from_file(directory.join("stat")) {
             stats.cpu_seconds = (stat.utime + stat.stime) as f64 / ticks_per_second() as f64;
         }
-        if let Ok(status) = Status::from_file(directory.join("status")) {
-            stats.resident_bytes = status.vmrss.unwrap_or(0) * 1024;
-            stats.virtual_bytes = status.vmsize.unwrap_or(0) * 1024;
+        if let Ok(status) = fs::read_to_string(directory.join("status")) {
+            stats.resident_bytes = parse_proc_size(&status, "VmRSS");
+            stats.virtual_bytes = parse_proc_size(&status, "VmSize");
         }
         // Before Linux 6.2, `Process::fd_count` also counts `.`, `..` and its own descriptors.
         stats.files_open = fs::read_dir(directory.join("fd")).map_or(0, Iterator::count) as u64;
@@ -60,12 +61,13 @@ mod tests {
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
         let stat = "7 (a) b (c)) S 1 2 3 4 5 6 7 8 9 10 250 50";
         write("stat", &format!("{stat}{}\n", " 0".repeat(37)));
-        // The parsers require complete files, and use the last line with each name.
+        // The parser of `limits` requires a complete file, and uses the last line with each name.
         let amend = |name: &str, lines: &str| {
             let real = fs::read_to_string(Path::new("/proc/self").join(name)).unwrap();
             write(name, &(real + lines));
         };
-        amend("status", "VmSize:\t    2048 kB\nVmRSS:\t    1024 kB\n");
+        // As under gVisor, this file lacks standard fields.
+        write("status", "VmSize:\t    2048 kB\nVmRSS:\t    1024 kB\n");
         amend("limits", "Max open files   1024   4096   files\n");
         let storage = "read_bytes: 3\nwrite_bytes: 4\ncancelled_write_bytes: 0\n";
         write(
