@@ -68,6 +68,16 @@ def test_cluster_probe_fails_while_frozen():
         wait_for_probe(server, 200)
 
 
+def test_incomplete_heal_names_the_offline_drives():
+    with Server(drives=4) as server:
+        bucket, mc, drive = server.bucket(), client(server), server.drives[0]
+        drive.rename(server.home / "aside")
+        wait_until("the drive is offline", lambda: f"{drive}: offline" in mc("admin", "heal", "mycluster1"), DEADLINE)
+        server.client().put_object(Bucket=bucket, Key="key", Body=b"x")
+        code, output, _ = mc.run("admin", "heal", f"mycluster1/{bucket}")
+        assert code == 1 and re.search(f"offline drives cannot be healed: .*{drive}", output.decode())
+
+
 def test_cluster_probe_fails_without_the_key_server():
     vault = {"ENDPOINT": f"https://127.0.0.1:{free_port()}", "TOKEN": "unused", "KEY_NAME": "main"}
     with Server(drives=1, variables={f"SARSEN_KMS_VAULT_{name}": value for name, value in vault.items()}) as server:

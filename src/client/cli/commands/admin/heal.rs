@@ -102,10 +102,16 @@ impl HealArgs {
                         "type": "summary", "objects_scanned": objects, "objects_healed": healed, "items_scanned": scanned,
                         "objects_failed": failed, "items_healed": healed, "size": size, "duration": started.elapsed().as_secs(),
                     });
-                    let summary = match objects - failed {
+                    let mut summary = match objects - failed {
                         1 => "1 object is healthy.".to_owned(),
                         healthy => format!("{healthy} objects are healthy."),
                     };
+                    // Heal results do not name drives. The summary does not depend on this request.
+                    if failed > 0
+                        && let Ok((status, _)) = fetch_background_status(&client).await
+                    {
+                        summary.insert_str(0, &describe_offline_drives(&status));
+                    }
                     session.output.print(record, summary)?;
                     return match failed == 0 || self.dry_run {
                         true => Ok(()),
@@ -127,8 +133,7 @@ impl HealArgs {
         session: &Session,
         client: &S3Client,
     ) -> Result<(), Error> {
-        let request = AdminRequest::new(client, Method::POST, "background-heal/status");
-        let (status, json): (BackgroundHealStatus, _) = request.read_document().await?;
+        let (status, json) = fetch_background_status(client).await?;
         let offline = status.offline_nodes.iter();
         let mut lines: Vec<String> = offline.map(|node| format!("{node}: offline")).collect();
         let mut healing = 0;
@@ -152,6 +157,29 @@ impl HealArgs {
             .output
             .print(json!({ "HealInfo": json }), lines.join("\n"))
     }
+}
+
+async fn fetch_background_status(
+    client: &S3Client,
+) -> Result<(BackgroundHealStatus, Value), Error> {
+    let request = AdminRequest::new(client, Method::POST, "background-heal/status");
+    Ok(request.read_document().await?)
+}
+
+/// Returns a line that names the offline drives, or an empty string if there are none.
+fn describe_offline_drives(status: &BackgroundHealStatus) -> String {
+    let drives = status.sets.iter().flat_map(|set| &set.disks);
+    let offline: Vec<&str> = drives
+        .filter(|drive| drive.state == "offline")
+        .map(|drive| drive.endpoint.as_str())
+        .collect();
+    if offline.is_empty() {
+        return String::new();
+    }
+    format!(
+        "Shards on offline drives cannot be healed: {}\n",
+        offline.join(", ")
+    )
 }
 
 fn count_drives(states: &DriveStates, state: &str) -> usize {
