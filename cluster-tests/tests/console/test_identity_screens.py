@@ -220,6 +220,16 @@ def test_revoking_sessions_signs_the_user_out(server, console, open_console):
     other.expect_text("Your session has expired or was revoked")
 
 
+def test_editing_policies_keeps_the_changes_of_another_administrator(server, console):
+    user, _ = new_user(server, "readwrite")
+    console.goto(f"/identity/users?name={user}")
+    console.click("Edit policies")
+    console.click("diagnostics", "checkbox")
+    admin(server).policy_set("readonly", user=user)
+    console.submit("Save")
+    assert json.loads(admin(server).user_info(user))["policyName"] == "diagnostics,readonly"
+
+
 @pytest.mark.slow
 def test_copied_commands_have_the_effect_of_the_dialog(server, console):
     user, _ = new_user(server)

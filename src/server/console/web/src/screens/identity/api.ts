@@ -29,6 +29,13 @@ interface UserKeys {
   stsKeys: AccessKey[];
 }
 
+export interface GroupInfo {
+  name: string;
+  status: string;
+  members: string[];
+  policy: string;
+}
+
 export interface PolicyEntities {
   groupMappings?: { group: string; policies: string[] }[];
   policyMappings?: { policy: string; users: string[]; groups: string[] }[];
@@ -74,6 +81,20 @@ export function setPolicies(kind: "user" | "group", name: string, policies: stri
     policyName: policies.join(","),
   };
   return admin("PUT", "set-user-or-group-policy", { query });
+}
+
+/** Applies a change to the current policies, which may differ from those that the page shows. */
+export async function changePolicies(
+  kind: "user" | "group",
+  name: string,
+  { added, removed }: { added: string[]; removed: string[] },
+) {
+  const current =
+    kind === "user"
+      ? (await admin<UserInfo>("GET", "user-info", { query: { accessKey: name } })).policyName
+      : (await admin<GroupInfo>("GET", "group", { query: { group: name } })).policy;
+  const kept = splitNames(current).filter((policy) => !removed.includes(policy));
+  return setPolicies(kind, name, [...new Set([...kept, ...added])]);
 }
 
 /** Adds members to a group, and creates it if necessary. */

@@ -5,7 +5,7 @@ import { ALIAS, command, visible } from "../../format";
 import { href } from "../../router";
 import { Async, Button, Card, FormDialog, openDialog, useQuery } from "../../ui";
 import { Checklist } from "../common/fields";
-import { listPolicyNames, setPolicies } from "./api";
+import { changePolicies, listPolicyNames } from "./api";
 
 type Kind = "users" | "groups" | "policies";
 
@@ -50,7 +50,6 @@ export function NamePicker({ load, ...checklist }: PickerProps) {
 }
 
 interface Change {
-  selected: string[];
   added: string[];
   removed: string[];
 }
@@ -82,7 +81,7 @@ function AssignmentDialog({ title, names, load, save, commands }: AssignmentProp
   const [selected, setSelected] = useState(names);
   const added = selected.filter((name) => !names.includes(name));
   const removed = names.filter((name) => !selected.includes(name));
-  const change = { selected, added, removed };
+  const change = { added, removed };
   return (
     <FormDialog
       title={`Edit ${title.toLowerCase()}`}
@@ -129,7 +128,7 @@ export function PoliciesCard({
       kind="policies"
       names={policies}
       load={listPolicyNames}
-      save={({ selected }) => setPolicies(kind, name, selected)}
+      save={(change) => changePolicies(kind, name, change)}
       commands={({ added, removed }) => [
         ...policyCommands("attach", kind, name, added),
         ...policyCommands("detach", kind, name, removed),

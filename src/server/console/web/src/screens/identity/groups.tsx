@@ -17,6 +17,7 @@ import {
 import { DetailHeading, EnabledStatus, Intro, capitalize } from "../common/layout";
 import {
   addMembers,
+  type GroupInfo,
   listAttachments,
   listGroups,
   listPolicyNames,
@@ -34,13 +35,6 @@ import {
   PoliciesCard,
   policyCommands,
 } from "./assignments";
-
-interface GroupInfo {
-  name: string;
-  status: string;
-  members: string[];
-  policy: string;
-}
 
 const listBuiltinUsers = async () =>
   (await listUserNames()).filter((name) => realmOf(name) === "builtin");
