@@ -1,6 +1,7 @@
 """The object browser: listing, search, previews, versions and bulk operations."""
 
 import base64
+import gzip
 import io
 import wave
 
@@ -142,6 +143,18 @@ def test_details_show_previews_and_tags_without_running_markup(server, console):
     console.expect_text("Tags saved")
     tags = bucket.s3.get_object_tagging(Bucket=bucket.name, Key="page.html")["TagSet"]
     assert tags == [{"Key": "team", "Value": "web design"}]
+
+
+def test_gzip_encoded_text_has_a_bounded_preview(server, console):
+    bucket = Bucket(server, {})
+    texts = {"short": "", "repetitive": "line\n" * MIB, "random": body("gzip", MIB).hex("\n", 32)}
+    for name, text in texts.items():
+        bucket.put(f"{name}.txt", gzip.compress(f"start of {name}\n{text}".encode()), ContentEncoding="gzip")
+        browse(console, bucket, key=f"{name}.txt")
+        preview = console.page.locator(".preview-text")
+        expect(preview).to_contain_text(f"start of {name}")
+        assert len(preview.text_content()) <= MIB // 8
+        expect(console.page.get_by_text("Showing the beginning")).to_have_count(1 if text else 0)
 
 
 @pytest.mark.slow

@@ -59,18 +59,42 @@ function Content({ object, head }: PreviewProps) {
   return navigator.pdfViewerEnabled ? <iframe title={label} src={src} /> : <NoPreview />;
 }
 
+interface TextStart {
+  text: string;
+  complete: boolean;
+}
+
+/** Decompresses gzip data up to the size of a preview, or up to where it is cut off or invalid. */
+async function decompressStart(data: Blob): Promise<TextStart> {
+  const reader = data.stream().pipeThrough(new DecompressionStream("gzip")).getReader();
+  const decoder = new TextDecoder();
+  let text = "";
+  try {
+    while (text.length <= MAX_TEXT_BYTES) {
+      const { done, value } = await reader.read();
+      if (done) return { text, complete: true };
+      text += decoder.decode(value, { stream: true });
+    }
+    await reader.cancel();
+  } catch {
+    // Some clients label plain text as gzip.
+    text ||= await data.text();
+  }
+  return { text: text.slice(0, MAX_TEXT_BYTES), complete: false };
+}
+
 function TextPreview({ object, head, csv }: PreviewProps & { csv: boolean }) {
   const query = useQuery(async (signal) => {
     const headers = { Range: `bytes=0-${MAX_TEXT_BYTES - 1}` };
-    return (await request("GET", downloadUrl(object), { headers, signal })).text();
+    const response = await request("GET", downloadUrl(object), { headers, signal });
+    if (head.headers["content-encoding"] === "gzip") return decompressStart(await response.blob());
+    return { text: await response.text(), complete: head.size <= MAX_TEXT_BYTES };
   }, []);
-  const render = (text: string) => {
-    if (text.includes("\0")) return <NoPreview />;
+  const render = ({ text, complete }: TextStart) => {
+    if (!text || text.includes("\0")) return <NoPreview />;
     const rows = csv ? parseCsv(text) : [];
     const clipped =
-      head.size > MAX_TEXT_BYTES ||
-      rows.length > MAX_CSV_ROWS ||
-      rows.some((row) => row.length > MAX_CSV_COLUMNS);
+      !complete || rows.length > MAX_CSV_ROWS || rows.some((row) => row.length > MAX_CSV_COLUMNS);
     return (
       <>
         <div class="preview-text" tabIndex={0}>
