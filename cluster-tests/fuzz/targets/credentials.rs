@@ -60,9 +60,15 @@ fn check_signature(head: &Head) -> Option<VerifiedSignature> {
 }
 
 fn sign(mut head: Head) -> Head {
-    let target = (head.uri.path(), head.uri.query().unwrap_or_default());
     let payload = PayloadHash::Unsigned;
-    signer().sign(&head.method, target, &mut head.headers, payload, now());
+    signer().sign(
+        &head.method,
+        head.uri.path(),
+        head.uri.query().unwrap_or_default(),
+        &mut head.headers,
+        payload,
+        now(),
+    );
     head
 }
 
@@ -73,7 +79,7 @@ fn presign(head: &Head) -> Option<Head> {
     if Query::parse(view.query).ok()?.pairs().any(is_reserved) || !view.path.starts_with('/') {
         return None;
     }
-    let query = signer().presign(view.method, (view.path, view.query), "host", 60, now());
+    let query = signer().presign(view.method, view.path, view.query, "host", 60, now());
     Some(Head {
         method: head.method.clone(),
         uri: format!("{}?{query}", view.path).parse().ok()?,

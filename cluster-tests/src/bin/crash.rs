@@ -199,10 +199,15 @@ fn run_steps(args: &StepsArgs) -> Result<()> {
         true => CrashMode::Power,
         false => CrashMode::Kill,
     };
-    let mode = (crash, args.syncs == SyncMode::Lied);
     let new_worker = |number: u64| {
         let dir = args.data.join(number.to_string());
-        Worker::new(&args.server, &dir, mode, seed + number)
+        Worker::new(
+            &args.server,
+            &dir,
+            crash,
+            args.syncs == SyncMode::Lied,
+            seed + number,
+        )
     };
     let workers = (1..=args.lanes).map(new_worker).collect::<Result<_>>()?;
     let report = steps::run(workers, cases(args.every, seed), print_line);

@@ -139,7 +139,8 @@ impl Worker {
     pub fn new(
         binary: &Path,
         dir: &Path,
-        (crash, fake_syncs): (CrashMode, bool),
+        crash: CrashMode,
+        fake_syncs: bool,
         seed: u64,
     ) -> Result<Self> {
         let (mut server, trigger) = (ServerProcess::new(binary, dir)?, dir.join("armed"));

@@ -128,7 +128,7 @@ pub async fn run_client(cycle: Arc<Cycle>, client: u64, mut rng: u64, mut connec
             Action::Delete => put_or_delete(&cycle, &mut connection, &key, None).await,
             Action::Copy(from) => copy(&cycle, &mut connection, &from, &key).await,
             Action::Upload(parts, end) => {
-                multipart_upload(&cycle, &mut connection, &key, (&parts, end)).await
+                multipart_upload(&cycle, &mut connection, &key, &parts, end).await
             }
             Action::Read => read(&cycle, &mut connection, &key).await,
             Action::List => list(&cycle, &mut connection, &format!("own/{client}/")).await,
@@ -229,7 +229,8 @@ async fn multipart_upload(
     cycle: &Cycle,
     connection: &mut Connection,
     key: &str,
-    (parts, end): (&[u64], UploadEnd),
+    parts: &[u64],
+    end: UploadEnd,
 ) -> Result<(), String> {
     lock(&cycle.oracle).begin_upload(key);
     let created = requests::create_upload(connection, key).await;

@@ -394,7 +394,10 @@ async fn import_setting(
         }
         LIFECYCLE => set(BucketSetting::Lifecycle(Some(parse_lifecycle(file)?))),
         NOTIFICATION => set(notification_setting(name, file, ctx)?),
-        VERSIONING => set_versioning_command(bucket, parse_versioning(file)?),
+        VERSIONING => {
+            let (versioning, exclusions) = parse_versioning(file)?;
+            set_versioning_command(bucket, versioning, exclusions)
+        }
         CORS => set(BucketSetting::Cors(Some(
             s3_types::parse_cors(file)?.into(),
         ))),

@@ -145,8 +145,7 @@ impl StsHandler {
             (Some(external), AuthMethod::CustomToken(..)) => external.begin(""),
             _ => {}
         }
-        let authenticated =
-            self.authenticate(&request.auth, (parts, &body), context, (caller, now));
+        let authenticated = self.authenticate(&request.auth, parts, &body, context, caller, now);
         let authenticated = authenticated.await.inspect_err(|error| {
             served.failed_login = match (error.code, &request.auth) {
                 (_, AuthMethod::Signature) => None,
@@ -201,9 +200,11 @@ impl StsHandler {
     async fn authenticate(
         &self,
         method: &AuthMethod,
-        (parts, body): (&Parts, &[u8]),
+        parts: &Parts,
+        body: &[u8],
         mut context: ConditionValues,
-        (caller, now): (ClientConnection, Timestamp),
+        caller: ClientConnection,
+        now: Timestamp,
     ) -> Result<StsCaller, S3Error> {
         self.iam.check_staleness()?;
         let mut claims = BTreeMap::new();
@@ -233,9 +234,7 @@ impl StsHandler {
                 (*grant, federated.owner, None)
             }
             AuthMethod::Ldap(login, password) => {
-                let user = self
-                    .authenticate_ldap(login, password, (caller, now))
-                    .await?;
+                let user = self.authenticate_ldap(login, password, caller, now).await?;
                 (GrantType::Ldap, user, None)
             }
             AuthMethod::Certificate if !self.providers.certificates => {
@@ -274,7 +273,8 @@ impl StsHandler {
         &self,
         login: &str,
         password: &SecretKey,
-        (caller, now): (ClientConnection, Timestamp),
+        caller: ClientConnection,
+        now: Timestamp,
     ) -> Result<Owner, S3Error> {
         let ldap = self.providers.ldap.as_ref();
         let not_configured = || S3Error::not_implemented("LDAP login without a configured server");

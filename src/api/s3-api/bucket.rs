@@ -209,7 +209,7 @@ pub(crate) async fn put_versioning(
     let (req, document) = req.read_document(handler).await?;
     let (versioning, exclusions) = s3_types::parse_versioning(&document)?;
     let command =
-        iam::set_versioning_command(op.bucket.as_str().to_owned(), (versioning, exclusions));
+        iam::set_versioning_command(op.bucket.as_str().to_owned(), versioning, exclusions);
     configure(handler, &op, &req, command).await?;
     if versioning == s3_types::Versioning::Enabled {
         let synced = sync_leaseholders(&handler.cluster_state, &handler.store).await;

@@ -28,9 +28,9 @@ use crate::object::{
 use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, with_status};
 use crate::request::S3Request;
-use crate::request::authorization::authorize_copied_tags;
+use crate::request::authorization::{VersionTarget, authorize_copied_tags};
 use crate::response::{ObjectBytes, S3Response};
-use crate::sse::{self, EncryptingBody, SseMode};
+use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
 
 /// Maximum size of a source that is copied in one request (S3 API Reference, `CopyObject`).
 const COPY_MAX: u64 = 5 << 30;
@@ -63,7 +63,7 @@ impl SourceReader {
         let grant = req.authorize(
             handler,
             action,
-            (&source.bucket, &source.key, source.version),
+            VersionTarget::new(&source.bucket, &source.key, source.version),
         );
         let grant = grant.await?;
         let bucket = req.bucket(&source.bucket)?;
@@ -77,14 +77,12 @@ impl SourceReader {
             let found = found.map_err(|error| map_source_error(&error, source))?;
             grant.recheck_tags(&req.ctx, source.version, &found)?;
             let (header, mut metadata) = (found.header, found.metadata.clone());
-            let (object_ref, target) = (
-                (bucket.id(), &source.key),
-                (req, sse::SseTarget::CopySource),
-            );
-            let sse_mode = sse::for_existing(handler, object_ref, target, &metadata).await?;
+            let object_ref = ObjectRef::new(bucket.id(), &source.key);
+            let target = sse::SseTarget::CopySource;
+            let sse_mode = sse::for_existing(handler, object_ref, req, target, &metadata).await?;
             let sse_mode = sse_mode.as_ref();
             sse::decrypt_checksums(sse_mode, &mut metadata.checksums)?;
-            let etag = sse::decrypt_etag(handler, (bucket.id(), source.key.as_str()), header.etag);
+            let etag = sse::decrypt_etag(handler, bucket.id(), source.key.as_str(), header.etag);
             let etag = etag.to_string();
             source
                 .conditions
@@ -222,7 +220,7 @@ pub(crate) async fn object(
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
     if let Some(request) = req.foreign.as_deref() {
-        return foreign::update_metadata(handler, op, (req, request)).await;
+        return foreign::update_metadata(handler, op, req, request).await;
     }
     let bucket = req.bucket(&op.bucket)?;
     check_new_lock(&bucket, op.new.lock, req)?;
@@ -240,16 +238,19 @@ pub(crate) async fn object(
     if op.tagging == Directive::Copy && !body.metadata.tags.is_empty() {
         Box::pin(authorize_copied_tags(handler, req, op, &body.metadata.tags)).await?;
     }
-    let (object_ref, tags) = ((bucket.id(), &op.key), body.metadata.tags.clone());
+    let object_ref = ObjectRef::new(bucket.id(), &op.key);
+    let tags = body.metadata.tags.clone();
     let mut sse_mode =
-        sse::for_new_object(handler, (&bucket, &op.key), req, &mut body.metadata).await?;
-    let extent = (0, source.range.len());
-    let charge = estimate_charge(&op.key, extent.1, &body.metadata);
+        sse::for_new_object(handler, &bucket, &op.key, req, &mut body.metadata).await?;
+    let plain_size = source.range.len();
+    let charge = estimate_charge(&op.key, plain_size, &body.metadata);
     let mut body = EncryptingBody::new(
         handler,
-        (object_ref, sse_mode.as_mut()),
+        object_ref,
+        sse_mode.as_mut(),
         body,
-        extent,
+        0,
+        plain_size,
         false,
     )?;
     let put = PutParams {
@@ -261,7 +262,7 @@ pub(crate) async fn object(
         context: Some(req.event_context()),
     };
     let reservation = handler
-        .reserve_quota((&bucket, &op.key), req, WriteCharge::Version(charge))
+        .reserve_quota(&bucket, &op.key, req, WriteCharge::Version(charge))
         .await?;
     check_preconditions(handler, object_ref, &put.preconditions).await?;
     let reservation = reservation.start_write(req.body_complete());
@@ -276,11 +277,11 @@ pub(crate) async fn object(
     let sse_mode = sse_mode.as_ref();
     sse::decrypt_checksums(sse_mode, &mut written.checksums)?;
     let checksum = written.checksums.iter().find_map(from_stored_checksum);
-    let etag = sse::decrypt_etag(handler, (bucket.id(), op.key.as_str()), written.etag);
+    let etag = sse::decrypt_etag(handler, bucket.id(), op.key.as_str(), written.etag);
     let document = s3_types::copy_object_result(etag, modified, checksum.as_ref());
     let response = sse::add_headers(copy_response(document, source.version), sse_mode);
-    let expiration = expiration_of(handler, (&bucket, &op.key), extent.1, &tags, modified);
-    let status = initial_status(req, (&bucket, &op.key), &tags);
+    let expiration = expiration_of(handler, &bucket, &op.key, plain_size, &tags, modified);
+    let status = initial_status(req, &bucket, &op.key, &tags);
     let response = with_status(with_expiration(response, expiration), status);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     Ok(with_version(response, versioned, written.version))
@@ -312,23 +313,25 @@ pub(crate) async fn part(
     let number = to_part_number(op.part_number)?;
     let select_range = |source: &RecordHeader, _: Option<&SseMode>| part_range(op, source.size);
     let source = SourceReader::open(handler, req, &op.source, select_range).await?;
-    let object_ref = (bucket, &op.key);
+    let object_ref = ObjectRef::new(bucket, &op.key);
     let mut sse_mode = upload_sse(handler, object_ref, req, &upload).await?;
     let body = CopyBody {
         bytes: source.bytes,
         checksummer: Some(Checksummer::new(part_algorithm(&upload))),
         metadata: ObjectMetadata::default(),
     };
-    let extent = (number, source.range.len());
+    let plain_size = source.range.len();
     let mut body = EncryptingBody::new(
         handler,
-        (object_ref, sse_mode.as_mut()),
+        object_ref,
+        sse_mode.as_mut(),
         body,
-        extent,
+        number,
+        plain_size,
         false,
     )?;
     let reservation = handler
-        .reserve_part_quota((&bucket_state, &op.key), req, extent.1)
+        .reserve_part_quota(&bucket_state, &op.key, req, plain_size)
         .await?
         .start_write(req.body_complete());
     let put = PutPartParams {

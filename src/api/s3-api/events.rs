@@ -34,7 +34,9 @@ const EMPTY_DOCUMENT: &str = "{\"Records\":null}\n";
 pub(crate) fn publish_read(
     handler: &S3Handler,
     req: &S3Request,
-    (name, bucket, key): (EventName, &BucketName, &ObjectKey),
+    name: EventName,
+    bucket: &BucketName,
+    key: &ObjectKey,
     found: &StoredVersion,
     range: Option<ByteRange>,
 ) {

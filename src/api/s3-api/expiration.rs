@@ -10,7 +10,8 @@ use crate::response::S3Response;
 /// Returns the value of `x-amz-expiration` for a current version, if a rule applies to it.
 pub(crate) fn expiration_of(
     handler: &S3Handler,
-    (bucket, key): (&Bucket, &ObjectKey),
+    bucket: &Bucket,
+    key: &ObjectKey,
     size: u64,
     tags: &[Tag],
     modified: Timestamp,
@@ -33,7 +34,8 @@ pub(crate) fn with_expiration(response: S3Response, expiration: Option<String>) 
 pub(crate) fn with_abort_date(
     response: S3Response,
     handler: &S3Handler,
-    (bucket, key): (&Bucket, &ObjectKey),
+    bucket: &Bucket,
+    key: &ObjectKey,
     initiated: Timestamp,
 ) -> S3Response {
     let (rules, day) = (bucket.lifecycle.as_ref(), handler.store.expirer().day());

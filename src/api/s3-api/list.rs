@@ -46,7 +46,7 @@ impl Entry {
         ListedObject {
             key: &self.key,
             modified: self.header.modified,
-            etag: sse::decrypt_etag(handler, (bucket, &self.key), self.header.etag),
+            etag: sse::decrypt_etag(handler, bucket, &self.key, self.header.etag),
             size: self.header.size,
             storage_class: self.header.class,
             checksum: None,
@@ -59,7 +59,9 @@ impl Entry {
 async fn list_current(
     handler: &S3Handler,
     req: &S3Request,
-    (bucket, scope, after): (&BucketName, &ListScope, Option<&str>),
+    bucket: &BucketName,
+    scope: &ListScope,
+    after: Option<&str>,
     render: impl FnOnce(&Page<'_, ListedObject<'_>, &str>) -> String,
 ) -> Result<S3Response, S3Error> {
     let request = store_request(req, bucket, scope, after)?;
@@ -99,10 +101,14 @@ pub(crate) async fn objects(
     op: &ListObjects,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let range = (&op.bucket, &op.scope, Some(op.marker.as_str()));
-    list_current(handler, req, range, |page| {
-        s3_types::object_list(op, page, &handler.owner)
-    })
+    list_current(
+        handler,
+        req,
+        &op.bucket,
+        &op.scope,
+        Some(op.marker.as_str()),
+        |page| s3_types::object_list(op, page, &handler.owner),
+    )
     .await
 }
 
@@ -112,8 +118,7 @@ pub(crate) async fn objects_v2(
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
     let after = op.after.as_deref().or(op.start_after.as_deref());
-    let range = (&op.bucket, &op.scope, after);
-    list_current(handler, req, range, |page| {
+    list_current(handler, req, &op.bucket, &op.scope, after, |page| {
         s3_types::object_list_v2(op, page, &handler.owner)
     })
     .await

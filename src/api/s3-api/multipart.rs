@@ -92,22 +92,20 @@ pub(crate) async fn create(
         has_tagged_id: true,
         ..new_metadata(op.new)
     };
-    let sse_mode = sse::for_new_object(handler, (&bucket, &op.key), req, &mut metadata).await?;
-    let object = (bucket.id(), &op.key);
+    let sse_mode = sse::for_new_object(handler, &bucket, &op.key, req, &mut metadata).await?;
+    let object = ObjectRef::new(bucket.id(), &op.key);
     let mut expected = preconditions(handler, object, &op.conditions)?;
     if let Some(request) = req.foreign.as_deref() {
         metadata.foreign_upload = Some((request.require_version()?, request.origin));
         metadata.changed = request.changed;
         // MinIO sends the time only with the completion.
         if request.modified.is_some() {
-            expected = foreign::new_version(handler, (object, sse_mode.as_ref()), request)?;
+            expected = foreign::new_version(handler, object, sse_mode.as_ref(), request)?;
         }
     }
     check_preconditions(handler, object, &expected).await?;
     let charge = WriteCharge::Upload(estimate_charge(&op.key, 0, &metadata));
-    let reservation = handler
-        .reserve_quota((&bucket, &op.key), req, charge)
-        .await?;
+    let reservation = handler.reserve_quota(&bucket, &op.key, req, charge).await?;
     let new = NewUpload {
         metadata,
         class,
@@ -139,7 +137,7 @@ pub(crate) async fn create(
     let document = s3_types::initiate_result(&op.bucket, &op.key, &id);
     let mut response =
         sse::add_headers(S3Response::xml(StatusCode::OK, document), sse_mode.as_ref());
-    response = with_abort_date(response, handler, (&bucket, &op.key), req.now);
+    response = with_abort_date(response, handler, &bucket, &op.key, req.now);
     if let Some(spec) = op.checksum {
         response = response
             .with_header_str("x-amz-checksum-algorithm", spec.algorithm.as_str())
@@ -176,7 +174,7 @@ pub(crate) async fn upload_sse(
     upload: &Upload,
 ) -> Result<Option<SseMode>, S3Error> {
     let sse_mode =
-        sse::for_existing(handler, object, (req, SseTarget::Upload), &upload.metadata).await;
+        sse::for_existing(handler, object, req, SseTarget::Upload, &upload.metadata).await;
     sse_mode.map_err(|error| match (error.code, &req.keys.object) {
         (ErrorCode::InvalidRequest, None) => S3Error::invalid_request(
             "The multipart upload initiate requested encryption. Subsequent part requests must include the appropriate \
@@ -201,7 +199,7 @@ pub(crate) async fn upload_part(
     let (id, upload) = find_upload(handler, bucket, &op.key, &op.upload_id).await?;
     check_part_algorithm(&upload, &req)?;
     let now = req.now;
-    let object = (bucket, &op.key);
+    let object = ObjectRef::new(bucket, &op.key);
     let mut sse_mode = upload_sse(handler, object, &req, &upload).await?;
     let (req, mut body) = req.take_body(ObjectMetadata::default())?;
     let req = &req;
@@ -211,17 +209,19 @@ pub(crate) async fn upload_part(
         return Err(ErrorCode::EntityTooLarge.into());
     }
     let (number, verify_md5) = (to_part_number(op.part_number)?, body.has_md5());
-    let extent = (number, body.size());
+    let plain_size = body.size();
     let body = ReauthorizedBody { handler, req, body };
     let mut body = EncryptingBody::new(
         handler,
-        (object, sse_mode.as_mut()),
+        object,
+        sse_mode.as_mut(),
         body,
-        extent,
+        number,
+        plain_size,
         verify_md5,
     )?;
     let reservation = handler
-        .reserve_part_quota((&bucket_state, &op.key), req, extent.1)
+        .reserve_part_quota(&bucket_state, &op.key, req, plain_size)
         .await?
         .start_write(req.body_complete());
     let put = PutPartParams {
@@ -276,7 +276,7 @@ pub(crate) async fn list_parts(
     };
     parts.truncate(max);
     // Without the SSE-C key, parts are listed without their checksums.
-    let object = (bucket, &op.key);
+    let object = ObjectRef::new(bucket, &op.key);
     if req.keys.object.is_some() || !sse::is_sse_c(&upload.metadata) {
         let sse_mode = upload_sse(handler, object, req, &upload).await?;
         sse::decrypt_part_digests(handler, object, sse_mode.as_ref(), extents(&mut parts))?;
@@ -284,8 +284,14 @@ pub(crate) async fn list_parts(
     let listed: Vec<ListedPart> = parts.iter().map(to_listed_part).collect();
     let document = s3_types::part_list(op, description, &listed, &handler.owner);
     let response = S3Response::xml(StatusCode::OK, document);
-    let (object, initiated) = ((&bucket_state, &op.key), upload.header.modified);
-    Ok(with_abort_date(response, handler, object, initiated))
+    let initiated = upload.header.modified;
+    Ok(with_abort_date(
+        response,
+        handler,
+        &bucket_state,
+        &op.key,
+        initiated,
+    ))
 }
 
 fn extents(parts: &mut [Part]) -> impl Iterator<Item = &mut Extent> {
@@ -311,7 +317,7 @@ pub(crate) async fn complete(
     let bucket = req.bucket(&op.bucket)?;
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
-    let object = (bucket.id(), &op.key);
+    let object = ObjectRef::new(bucket.id(), &op.key);
     let conditions = preconditions(handler, object, &op.conditions)?;
     let now = req.now;
     let (req, document) = req.read_document(handler).await?;
@@ -319,7 +325,7 @@ pub(crate) async fn complete(
     drop(document);
     let presented = handler
         .upload_ids
-        .parse(object.0, object.1.as_str(), &op.upload_id)?;
+        .parse(object.bucket, object.key.as_str(), &op.upload_id)?;
     let (id, mut attempts) = (presented.seq, 0);
     let (mut sse_mode, mut expiration, mut status);
     (expiration, status) = (None, None);
@@ -348,11 +354,12 @@ pub(crate) async fn complete(
         sse::encrypt_checksums(sse_mode, &mut checksum)?;
         let sizes = validated.parts.iter().map(|part| part.extent.plain_size());
         let (size, tags) = (sizes.sum(), &upload.metadata.tags);
-        let target = (&bucket, &op.key);
-        handler.check_upload_quota(target, &req, size).await?;
-        expiration = expiration_of(handler, (&bucket, &op.key), size, tags, now);
-        status = initial_status(&req, (&bucket, &op.key), tags);
-        let foreign = foreign::completed_version(handler, (object, sse_mode), &req, &upload)?;
+        handler
+            .check_upload_quota(&bucket, &op.key, &req, size)
+            .await?;
+        expiration = expiration_of(handler, &bucket, &op.key, size, tags, now);
+        status = initial_status(&req, &bucket, &op.key, tags);
+        let foreign = foreign::completed_version(handler, object, sse_mode, &req, &upload)?;
         let complete = CompleteParams {
             versioning: store_versioning(&bucket, &op.key),
             preconditions: foreign.unwrap_or_else(|| conditions.clone()),
@@ -372,7 +379,7 @@ pub(crate) async fn complete(
     };
     let mut written = written.map_err(|error| map_store_error(&error))?;
     sse::decrypt_checksums(sse_mode.as_ref(), &mut written.checksums)?;
-    written.etag = sse::decrypt_etag(handler, (bucket.id(), op.key.as_str()), written.etag);
+    written.etag = sse::decrypt_etag(handler, bucket.id(), op.key.as_str(), written.etag);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     let response = with_expiration(complete_response(op, url, &written, versioned), expiration);
     let response = with_status(response, status);
@@ -413,7 +420,7 @@ async fn find_completed(
         handler
             .store
             .multipart()
-            .find_completed(object.0, object.1, id, etag, now)
+            .find_completed(object.bucket, object.key, id, etag, now)
             .await
     };
     match look_up(etag).await {
@@ -433,11 +440,11 @@ async fn sse_of_completed(
     let written = written?;
     let found = handler
         .store
-        .find(object.0, object.1, Some(written.version))
+        .find(object.bucket, object.key, Some(written.version))
         .await
         .ok();
     let found = found.filter(|found| found.metadata.checksums == written.checksums)?;
-    sse::for_existing(handler, object, (req, SseTarget::Upload), &found.metadata)
+    sse::for_existing(handler, object, req, SseTarget::Upload, &found.metadata)
         .await
         .ok()?
 }

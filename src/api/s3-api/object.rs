@@ -39,6 +39,7 @@ use crate::metadata::from_stored_checksum;
 use crate::object::quota::estimate_charge;
 use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, status_of, with_status};
+use crate::request::authorization::VersionTarget;
 use crate::request::body::RequestBody;
 use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::{ObjectBytes, S3Response};
@@ -96,9 +97,10 @@ pub(crate) fn preconditions(
 /// Checks a write's preconditions before its data is received. The store checks them again.
 pub(crate) async fn check_preconditions(
     handler: &S3Handler,
-    (bucket, key): ObjectRef<'_>,
+    object: ObjectRef<'_>,
     preconditions: &Preconditions,
 ) -> Result<(), S3Error> {
+    let ObjectRef { bucket, key } = object;
     let checked = handler
         .store
         .check_preconditions(bucket, key, preconditions);
@@ -136,7 +138,7 @@ pub(crate) async fn put(
     let (req, body) = req.take_body(ObjectMetadata::default())?;
     body.require_declared_size()?;
     match req.foreign.as_deref() {
-        Some(foreign) => Box::pin(foreign::put(handler, op, (&req, foreign), body)).await,
+        Some(foreign) => Box::pin(foreign::put(handler, op, &req, foreign, body)).await,
         None => Ok(write(handler, op, &req, body).await?.0),
     }
 }
@@ -157,25 +159,27 @@ pub(crate) async fn write(
     body.metadata.changed = foreign.map(|it| it.changed).unwrap_or_default();
     let tags = body.metadata.tags.clone();
     body.ensure_checksum(ChecksumAlgorithm::DEFAULT);
-    let object_ref = (bucket.id(), &op.key);
+    let object_ref = ObjectRef::new(bucket.id(), &op.key);
     let mut sse_mode =
-        sse::for_new_object(handler, (&bucket, &op.key), req, &mut body.metadata).await?;
+        sse::for_new_object(handler, &bucket, &op.key, req, &mut body.metadata).await?;
     if body.size() > PUT_MAX {
         return Err(ErrorCode::EntityTooLarge.into());
     }
     let preconditions = match foreign {
-        Some(foreign) => foreign::new_version(handler, (object_ref, sse_mode.as_ref()), foreign)?,
+        Some(foreign) => foreign::new_version(handler, object_ref, sse_mode.as_ref(), foreign)?,
         None => preconditions(handler, object_ref, &op.conditions)?,
     };
     let (check_early, verify_md5) = (body.should_reject_early(), body.has_md5());
-    let extent = (0, body.size());
-    let charge = estimate_charge(&op.key, extent.1, &body.metadata);
+    let plain_size = body.size();
+    let charge = estimate_charge(&op.key, plain_size, &body.metadata);
     let body = ReauthorizedBody { handler, req, body };
     let mut body = EncryptingBody::new(
         handler,
-        (object_ref, sse_mode.as_mut()),
+        object_ref,
+        sse_mode.as_mut(),
         body,
-        extent,
+        0,
+        plain_size,
         verify_md5,
     )?;
     let put = PutParams {
@@ -187,7 +191,7 @@ pub(crate) async fn write(
         context: Some(req.event_context()),
     };
     let reservation = handler
-        .reserve_quota((&bucket, &op.key), req, WriteCharge::Version(charge))
+        .reserve_quota(&bucket, &op.key, req, WriteCharge::Version(charge))
         .await?;
     if check_early {
         check_preconditions(handler, object_ref, &put.preconditions).await?;
@@ -208,11 +212,11 @@ pub(crate) async fn write(
     let sse_mode = sse_mode.as_ref();
     sse::decrypt_checksums(sse_mode, &mut written.checksums)?;
     let response = S3Response::empty(StatusCode::OK).with_header(ETAG, &format!("\"{etag}\""));
-    let expiration = expiration_of(handler, (&bucket, &op.key), extent.1, &tags, modified);
+    let expiration = expiration_of(handler, &bucket, &op.key, plain_size, &tags, modified);
     let response = sse::add_headers(with_expiration(response, expiration), sse_mode);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     let response = with_version(response, versioned, written.version);
-    let response = with_status(response, initial_status(req, (&bucket, &op.key), &tags));
+    let response = with_status(response, initial_status(req, &bucket, &op.key, &tags));
     Ok((with_checksums(response, &written.checksums), etag))
 }
 
@@ -250,12 +254,20 @@ struct ReadPlan {
 pub(crate) async fn find(
     handler: &S3Handler,
     req: &S3Request,
-    target @ (bucket, key, _): (&BucketName, &ObjectKey, Option<VersionId>),
+    target: VersionTarget<'_>,
     method: &'static str,
 ) -> Result<(StoredVersion, bool), S3Error> {
-    let (mut found, versioned) = find_stored(handler, req, target, method).await?;
-    let object_ref = (req.bucket(bucket)?.id(), key.as_str());
-    found.header.etag = sse::decrypt_etag(handler, object_ref, found.header.etag);
+    let (mut found, versioned) = find_stored(
+        handler,
+        req,
+        target.bucket,
+        target.key,
+        target.version,
+        method,
+    )
+    .await?;
+    let bucket = req.bucket(target.bucket)?.id();
+    found.header.etag = sse::decrypt_etag(handler, bucket, target.key.as_str(), found.header.etag);
     Ok((found, versioned))
 }
 
@@ -263,7 +275,9 @@ pub(crate) async fn find(
 async fn find_stored(
     handler: &S3Handler,
     req: &S3Request,
-    (bucket, key, version): (&BucketName, &ObjectKey, Option<VersionId>),
+    bucket: &BucketName,
+    key: &ObjectKey,
+    version: Option<VersionId>,
     method: &'static str,
 ) -> Result<(StoredVersion, bool), S3Error> {
     let bucket = req.bucket(bucket)?;
@@ -344,14 +358,18 @@ async fn plan_read(
     method: &'static str,
 ) -> Result<ReadPlan, S3Error> {
     check_overrides(op, req)?;
-    let target = (&op.bucket, &op.key, op.version);
-    let (mut found, versioned) = find_stored(handler, req, target, method).await?;
+    let (mut found, versioned) =
+        find_stored(handler, req, &op.bucket, &op.key, op.version, method).await?;
     let bucket = req.state.buckets.get(op.bucket.as_str());
     // The receipt of a null version covers its stored ETag.
     let replication = status_of(bucket, &op.key, &found);
-    let object_ref = (bucket.ok_or(ErrorCode::NoSuchBucket)?.id(), op.key.as_str());
-    found.header.etag = sse::decrypt_etag(handler, object_ref, found.header.etag);
-    let sse_mode = load_sse(handler, req, (&op.bucket, &op.key), &mut found.metadata).await?;
+    found.header.etag = sse::decrypt_etag(
+        handler,
+        bucket.ok_or(ErrorCode::NoSuchBucket)?.id(),
+        op.key.as_str(),
+        found.header.etag,
+    );
+    let sse_mode = load_sse(handler, req, &op.bucket, &op.key, &mut found.metadata).await?;
     let etag = found.header.etag.to_string();
     let checked = op.conditions.check(&etag, found.header.modified);
     checked.map_err(|error| add_not_modified_headers(error, &found, &op.overrides))?;
@@ -384,18 +402,12 @@ async fn plan_read(
     let (tags, modified) = (&found.metadata.tags, found.header.modified);
     let expiration = bucket
         .filter(|_| op.version.is_none())
-        .and_then(|bucket| expiration_of(handler, (bucket, &op.key), size, tags, modified));
+        .and_then(|bucket| expiration_of(handler, bucket, &op.key, size, tags, modified));
     let name = match method {
         "HEAD" => EventName::Head,
         _ => EventName::Get,
     };
-    publish_read(
-        handler,
-        req,
-        (name, &op.bucket, &op.key),
-        &found,
-        Some(range),
-    );
+    publish_read(handler, req, name, &op.bucket, &op.key, &found, Some(range));
     Ok(ReadPlan {
         expiration,
         replication,
@@ -413,12 +425,13 @@ async fn plan_read(
 pub(crate) async fn load_sse(
     handler: &S3Handler,
     req: &S3Request,
-    (bucket, key): (&BucketName, &ObjectKey),
+    bucket: &BucketName,
+    key: &ObjectKey,
     metadata: &mut ObjectMetadata,
 ) -> Result<Option<SseMode>, S3Error> {
-    let object_ref = (req.bucket(bucket)?.id(), key);
+    let object_ref = ObjectRef::new(req.bucket(bucket)?.id(), key);
     let sse_mode =
-        sse::for_existing(handler, object_ref, (req, sse::SseTarget::Object), metadata).await?;
+        sse::for_existing(handler, object_ref, req, sse::SseTarget::Object, metadata).await?;
     sse::decrypt_checksums(sse_mode.as_ref(), &mut metadata.checksums)?;
     Ok(sse_mode)
 }
@@ -519,7 +532,7 @@ fn add_object_headers(
         response = response.with_header_str(&format!("x-amz-meta-{name}"), &value);
     }
     response = with_version(response, plan.versioned, header.version);
-    let target = (&op.bucket, &op.key, op.version);
+    let target = VersionTarget::new(&op.bucket, &op.key, op.version);
     response = lock::add_headers(response, req, target, &plan.found);
     response = with_expiration(response, plan.expiration.clone());
     response = with_status(response, plan.replication);
@@ -654,10 +667,15 @@ async fn delete_one(
         version,
         preconditions: conditions,
         now: req.now,
-        bypass_governance: lock::may_bypass_governance(handler, req, (name, key, version)).await?,
+        bypass_governance: lock::may_bypass_governance(
+            handler,
+            req,
+            VersionTarget::new(name, key, version),
+        )
+        .await?,
         context: Some(req.event_context()),
     };
-    handler.delete_within_quota((&bucket, key), delete).await
+    handler.delete_within_quota(&bucket, key, delete).await
 }
 
 pub(crate) async fn delete(
@@ -666,9 +684,9 @@ pub(crate) async fn delete(
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
     if let Some(foreign) = req.foreign.as_deref() {
-        return Box::pin(foreign::delete(handler, op, (req, foreign))).await;
+        return Box::pin(foreign::delete(handler, op, req, foreign)).await;
     }
-    let object_ref = (req.bucket(&op.bucket)?.id(), &op.key);
+    let object_ref = ObjectRef::new(req.bucket(&op.bucket)?.id(), &op.key);
     let conditions = preconditions(handler, object_ref, &op.conditions)?;
     let deleted = delete_one(handler, req, &op.bucket, &op.key, op.version, conditions).await?;
     Ok(delete_response(deleted))
@@ -740,11 +758,11 @@ async fn delete_entry(
         None => Action::DeleteObject,
         Some(_) => Action::DeleteObjectVersion,
     };
-    let version = (bucket, &object.key, object.version);
+    let version = VersionTarget::new(bucket, &object.key, object.version);
     req.ctx.yield_if_busy().await;
     req.authorize(handler, action, version).await?;
     charged.get_or_init(|| req.charge_bucket(bucket)).clone()?;
-    let object_ref = (req.bucket(bucket)?.id(), &object.key);
+    let object_ref = ObjectRef::new(req.bucket(bucket)?.id(), &object.key);
     let conditions = object
         .if_match
         .as_ref()

@@ -24,7 +24,8 @@ pub(crate) fn status_of(
 /// Returns the status of the version that a request creates, if a rule selects it.
 pub(crate) fn initial_status(
     req: &S3Request,
-    (bucket, key): (&Bucket, &ObjectKey),
+    bucket: &Bucket,
+    key: &ObjectKey,
     tags: &[(String, String)],
 ) -> Option<&'static str> {
     let is_replica = req.foreign.as_ref().map(|it| it.origin) == Some(ForeignOrigin::Replica);

@@ -255,14 +255,9 @@ impl S3Request {
             .iam
             .reauthenticate(&self.ctx, handler.cluster_state.now())
             .await?;
-        let grant = authorization::authorize_op(
-            handler,
-            &ctx,
-            &state,
-            (op, self.foreign.as_deref()),
-            action,
-        )
-        .await?;
+        let grant =
+            authorization::authorize_op(handler, &ctx, &state, op, self.foreign.as_deref(), action)
+                .await?;
         if !op.is_listen() {
             restrictions::check_change(&state, &ctx, op, self.foreign.is_some())?;
         }
@@ -299,16 +294,31 @@ impl Body for ReauthorizedBody<'_> {
     }
 }
 
+/// The HTTP request from which an operation was parsed.
+pub(crate) struct HttpRequest<'a> {
+    pub(crate) head: &'a Parts,
+    pub(crate) client: ClientConnection,
+    /// The unread body. `None` if the caller reads it.
+    pub(crate) incoming: Option<IncomingBody>,
+    pub(crate) body_state: &'a BodyState,
+}
+
 impl S3Handler {
     /// Authorizes a parsed request and prepares it for dispatch.
     pub(crate) async fn authorize_request(
         &self,
-        (head, request): (&Parts, s3_types::Request),
+        http: HttpRequest<'_>,
+        request: s3_types::Request,
         mut authenticated: AuthenticatedRequest,
-        (client, now): (ClientConnection, Timestamp),
-        (mut incoming, body_state): (Option<IncomingBody>, &BodyState),
+        now: Timestamp,
         info: &mut RequestInfo,
     ) -> Result<(Op, S3Request), S3Error> {
+        let HttpRequest {
+            head,
+            client,
+            mut incoming,
+            body_state,
+        } = http;
         let Some(action) = required_action(&request.op) else {
             return match authenticated.identity {
                 Identity::Anonymous => Err(ErrorCode::AccessDenied.into()),
@@ -341,8 +351,9 @@ impl S3Handler {
         });
         let ctx = Arc::clone(info.ctx.insert(Arc::new(ctx)));
         let state = authenticated.state;
-        let write = (op, request.foreign.as_ref());
-        let grant = authorization::authorize_op(self, &ctx, &state, write, action).await?;
+        let grant =
+            authorization::authorize_op(self, &ctx, &state, op, request.foreign.as_ref(), action)
+                .await?;
         let signature = authenticated.verified.as_ref();
         restrictions::check(&state, &request, ctx.identity(), signature, &self.owner)?;
         restrictions::check_foreign_times(&request, now)?;
@@ -354,7 +365,7 @@ impl S3Handler {
         let mut req = S3Request {
             grant,
             event_context: (self.may_cause_event(head, op, &state))
-                .then(|| event_context(head, (&ctx, &state), (client, now), info)),
+                .then(|| event_context(head, &ctx, &state, client, now, info)),
             write_op: is_checked_again(&head.method, &request).then(|| Box::new(op.clone())),
             ctx,
             now,
@@ -435,8 +446,10 @@ fn check_keys_are_protected(
 /// Describes a request for its events and queue entries.
 fn event_context(
     head: &Parts,
-    (ctx, state): (&RequestContext, &State),
-    (client, now): (ClientConnection, Timestamp),
+    ctx: &RequestContext,
+    state: &State,
+    client: ClientConnection,
+    now: Timestamp,
     info: &RequestInfo,
 ) -> Box<EventContext> {
     let header = |name: HeaderName| {

@@ -27,7 +27,7 @@ use crate::handler::S3Handler;
 use crate::object::{self, attributes, force_delete, foreign, form, lock, tagging};
 use crate::request::body::BodyState;
 use crate::request::early_document::EarlyDocument;
-use crate::request::{S3Request, authorization, request_url};
+use crate::request::{HttpRequest, S3Request, authorization, request_url};
 use crate::response::{ResponseBody, S3Response};
 use crate::{bucket, copy, events, list, multipart};
 
@@ -69,7 +69,7 @@ impl S3Handler {
             operation: Some("Unknown"),
             ..RequestInfo::default()
         };
-        let result = self.handle(&head, client, (incoming, &body_state), &mut info);
+        let result = self.handle(&head, client, incoming, &body_state, &mut info);
         let mut result = result.instrument(span).await;
         // A write has taken effect by now. The charge for its body covers its response.
         if head.method == Method::GET {
@@ -107,7 +107,8 @@ impl S3Handler {
         self: &Arc<Self>,
         head: &Parts,
         client: ClientConnection,
-        (incoming, body_state): (IncomingBody, &BodyState),
+        incoming: IncomingBody,
+        body_state: &BodyState,
         info: &mut RequestInfo,
     ) -> Result<S3Response, S3Error> {
         let mut now = self.cluster_state.now();
@@ -145,12 +146,17 @@ impl S3Handler {
         }
         if let Op::PostObject(op) = &request.op {
             request.check_requirements(&self.owner)?;
-            let form_request = (head, &op.bucket, &request.body);
+            let form_request = form::FormRequest {
+                head,
+                bucket: &op.bucket,
+                body_headers: &request.body,
+            };
             return Box::pin(form::post(
                 self,
                 form_request,
                 client,
-                (incoming, body_state),
+                incoming,
+                body_state,
                 info,
             ))
             .await;
@@ -163,9 +169,14 @@ impl S3Handler {
             is_stale = stale::is_stale(&self.cluster_state);
             authenticated = authenticate(now).await?;
         }
-        let body = (Some(incoming), body_state);
+        let http = HttpRequest {
+            head,
+            client,
+            incoming: Some(incoming),
+            body_state,
+        };
         let (op, mut req) = self
-            .authorize_request((head, request), authenticated, (client, now), body, info)
+            .authorize_request(http, request, authenticated, now, info)
             .await?;
         let (ctx, state) = (Arc::clone(&req.ctx), Arc::clone(&req.state));
         let object = authorization::looked_up_key(&op);

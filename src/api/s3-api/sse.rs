@@ -35,7 +35,17 @@ const SSE_C_KEY_MD5_HEADER: HeaderName =
     HeaderName::from_static("x-amz-server-side-encryption-customer-key-md5");
 
 /// The bucket ID and key of an object.
-pub(crate) type ObjectRef<'a> = (BucketId, &'a ObjectKey);
+#[derive(Clone, Copy)]
+pub(crate) struct ObjectRef<'a> {
+    pub(crate) bucket: BucketId,
+    pub(crate) key: &'a ObjectKey,
+}
+
+impl<'a> ObjectRef<'a> {
+    pub(crate) fn new(bucket: BucketId, key: &'a ObjectKey) -> Self {
+        Self { bucket, key }
+    }
+}
 
 /// The encryption mode and decrypted data key of an object.
 pub(crate) struct SseMode {
@@ -136,7 +146,8 @@ fn split_salts(bytes: &[u8; 32]) -> Salts {
 /// neither the request, the bucket nor the server requires encryption.
 pub(crate) async fn for_new_object(
     handler: &S3Handler,
-    (bucket, key): (&Bucket, &ObjectKey),
+    bucket: &Bucket,
+    key: &ObjectKey,
     req: &S3Request,
     metadata: &mut ObjectMetadata,
 ) -> Result<Option<SseMode>, S3Error> {
@@ -208,11 +219,14 @@ pub(crate) async fn bucket_key(
     };
     if context.is_some() {
         let source = handler.keyring.source();
-        let key = (
+        authorize_master_key(
+            handler,
+            req,
+            &[Action::GenerateDataKey],
             source.kind(),
             master.as_deref().unwrap_or(source.default_key()),
-        );
-        authorize_master_key(handler, req, &[Action::GenerateDataKey], key).await?;
+        )
+        .await?;
     }
     let generation = handler.cluster_state.view().keys.key_generation;
     let found = handler
@@ -228,7 +242,8 @@ async fn authorize_master_key(
     handler: &S3Handler,
     req: &S3Request,
     actions: &[Action],
-    (source, master): (&str, &str),
+    source: &str,
+    master: &str,
 ) -> Result<(), S3Error> {
     let name = Box::pin(handler.keyring.canonical_name(source, master)).await;
     let name = name.map_err(map_kms_error)?;
@@ -280,7 +295,8 @@ pub(crate) enum SseTarget {
 pub(crate) async fn for_existing(
     handler: &S3Handler,
     object: ObjectRef<'_>,
-    (req, target): (&S3Request, SseTarget),
+    req: &S3Request,
+    target: SseTarget,
     metadata: &ObjectMetadata,
 ) -> Result<Option<SseMode>, S3Error> {
     const READ_ACTIONS: &[Action] = &[Action::Decrypt];
@@ -301,10 +317,11 @@ pub(crate) async fn for_existing(
         Envelope::from_bytes(envelope).map_err(|CryptoError| ErrorCode::InternalError)?;
     let kind = envelope.kind();
     if let EnvelopeKind::SseKms { key, .. } = kind {
-        authorize_master_key(handler, req, actions, (&key.source, &key.master)).await?;
+        authorize_master_key(handler, req, actions, &key.source, &key.master).await?;
     }
-    let wrapping_key = envelope_key(handler, object.0, kind, customer).await?;
-    let context = metadata.encryption_context(handler.store.deployment(), object.0, object.1);
+    let wrapping_key = envelope_key(handler, object.bucket, kind, customer).await?;
+    let context =
+        metadata.encryption_context(handler.store.deployment(), object.bucket, object.key);
     let result = envelope.unwrap_key(&wrapping_key, &context);
     let key = result.map_err(|CryptoError| match kind {
         EnvelopeKind::SseC => ErrorCode::AccessDenied,
@@ -319,11 +336,7 @@ pub(crate) fn is_sse_c(metadata: &ObjectMetadata) -> bool {
 }
 
 /// Returns the ETag that clients see, decrypting it if it is stored encrypted.
-pub(crate) fn decrypt_etag(
-    handler: &S3Handler,
-    (bucket, key): (BucketId, &str),
-    etag: Etag,
-) -> Etag {
+pub(crate) fn decrypt_etag(handler: &S3Handler, bucket: BucketId, key: &str, etag: Etag) -> Etag {
     let scope = EtagContext {
         bucket,
         key,
@@ -333,7 +346,8 @@ pub(crate) fn decrypt_etag(
 }
 
 /// Returns the encrypted form in which an SSE-S3 object's ETag is stored.
-pub(crate) fn encrypt_etag(handler: &S3Handler, (bucket, key): ObjectRef<'_>, etag: Etag) -> Etag {
+pub(crate) fn encrypt_etag(handler: &S3Handler, object: ObjectRef<'_>, etag: Etag) -> Etag {
+    let ObjectRef { bucket, key } = object;
     let key = key.as_str();
     let scope = EtagContext {
         bucket,
@@ -389,10 +403,11 @@ pub(crate) fn encrypt_checksums<'s>(
 /// Decrypts the stored MD5s and checksums of parts in place.
 pub(crate) fn decrypt_part_digests<'e>(
     handler: &S3Handler,
-    (bucket, key): ObjectRef<'_>,
+    object: ObjectRef<'_>,
     sse_mode: Option<&SseMode>,
     extents: impl IntoIterator<Item = &'e mut Extent>,
 ) -> Result<(), S3Error> {
+    let ObjectRef { bucket, key } = object;
     for extent in extents {
         if sse_mode.is_some_and(SseMode::encrypts_etag) {
             let scope = EtagContext {
@@ -410,10 +425,11 @@ pub(crate) fn decrypt_part_digests<'e>(
 /// Encrypts the MD5s and checksums of parts in place, for storage.
 pub(crate) fn encrypt_part_digests<'e>(
     handler: &S3Handler,
-    (bucket, key): ObjectRef<'_>,
+    object: ObjectRef<'_>,
     sse_mode: Option<&SseMode>,
     extents: impl IntoIterator<Item = &'e mut Extent>,
 ) -> Result<(), S3Error> {
+    let ObjectRef { bucket, key } = object;
     for extent in extents {
         if sse_mode.is_some_and(SseMode::encrypts_etag) {
             let scope = EtagContext {

@@ -237,12 +237,8 @@ impl CopyQueue {
 }
 
 /// Builds `mc`'s JSON record for a copy, with running totals. `from` is empty for a removal.
-pub(crate) fn copy_record(
-    from: &str,
-    to: &Location,
-    len: u64,
-    (count, total): (usize, u64),
-) -> Value {
+pub(crate) fn copy_record(from: &str, to: &Location, len: u64, totals: (usize, u64)) -> Value {
+    let (count, total) = totals;
     json!({
         "source": from, "target": to.to_string(), "size": len, "totalCount": count, "totalSize": total, "eventTime": "", "eventType": "",
     })
@@ -303,8 +299,8 @@ impl Copier {
             Location::Local(path) => ContentId::of_file(path),
             Location::Remote(_) => stored.and_then(|stored| ContentId::of_etag(&stored.etag)),
         };
-        if let Some(ids) = source_id.zip(target_id) {
-            self.record_match(&source, ids).await;
+        if let Some((source_id, target_id)) = source_id.zip(target_id) {
+            self.record_match(&source, source_id, target_id).await;
         }
         if let Some(move_source) = move_source {
             move_source.remove().await?;
@@ -324,7 +320,7 @@ impl Copier {
     }
 
     /// Records that a copy matches its source, unless the source has changed since it had `before`.
-    async fn record_match(&self, source: &Location, (before, copy): (ContentId, ContentId)) {
+    async fn record_match(&self, source: &Location, before: ContentId, copy: ContentId) {
         let Some(matches) = self.options.matches.as_ref().filter(|_| before != copy) else {
             return;
         };
@@ -536,8 +532,8 @@ async fn copy_in_parts(
                 "x-amz-copy-source-range",
                 header_value(&format!("bytes={from}-{}", to - 1))?,
             );
-            let (key, part) = (upload.key(), (number, to - from));
-            let copied = key.copy_part(upload_id, part, &headers, upload.algorithm);
+            let key = upload.key();
+            let copied = key.copy_part(upload_id, number, to - from, &headers, upload.algorithm);
             Ok(copied.await?)
         }
     };

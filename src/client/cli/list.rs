@@ -217,7 +217,7 @@ impl BucketLister {
             prefix.push('/');
         }
         let folder_len = prefix.len();
-        Self::new(client, (&folder.bucket, prefix, folder_len), mode, depth)
+        Self::new(client, &folder.bucket, prefix, folder_len, mode, depth)
     }
 
     /// Lists the keys that start with `start.key`, with names relative to its parent folder.
@@ -230,7 +230,9 @@ impl BucketLister {
         let folder_len = start.key.rfind('/').map_or(0, |slash| slash + 1);
         Self::new(
             client,
-            (&start.bucket, start.key.clone(), folder_len),
+            &start.bucket,
+            start.key.clone(),
+            folder_len,
             mode,
             depth,
         )
@@ -238,7 +240,9 @@ impl BucketLister {
 
     fn new(
         client: Arc<S3Client>,
-        (bucket, prefix, folder_len): (&str, String, usize),
+        bucket: &str,
+        prefix: String,
+        folder_len: usize,
         mode: ListMode,
         depth: Depth,
     ) -> Self {

@@ -144,7 +144,8 @@ impl Context {
     ///
     /// [`Error::Config`] if they are identical, or the target cannot store the versions.
     pub(crate) async fn connect(
-        (source, target): (Arc<S3Client>, Arc<S3Client>),
+        source: Arc<S3Client>,
+        target: Arc<S3Client>,
         options: Options,
         reporter: Arc<Reporter>,
     ) -> Result<Self, Error> {

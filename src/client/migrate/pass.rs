@@ -38,7 +38,7 @@ pub fn run(
     reporter: Arc<Reporter>,
 ) -> BoxFuture<'static, Result<(), Error>> {
     async move {
-        let mut context = Context::connect((source, target), options, reporter).await?;
+        let mut context = Context::connect(source, target, options, reporter).await?;
         let state = State::load(&context).await?;
         // The former source has the change times of its own clients from before the migration.
         context.copier.overrides_changes |= state.is_reversed();

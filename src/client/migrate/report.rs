@@ -139,7 +139,8 @@ impl Reporter {
         &self,
         kind: FindingKind,
         bucket: &str,
-        (key, id): (&str, Option<&str>),
+        key: &str,
+        id: Option<&str>,
         message: impl Display,
     ) {
         self.report_finding(&Finding {

@@ -49,7 +49,7 @@ impl SettingsCopier {
             trusts_admins: true,
             ..Options::default()
         };
-        let mut context = Context::connect((primary, standby), options, Arc::new(reporter)).await?;
+        let mut context = Context::connect(primary, standby, options, Arc::new(reporter)).await?;
         context.target_root = standby_root;
         Ok(Self {
             context,

@@ -267,10 +267,10 @@ impl S3Client {
             None => request.clone(),
         };
         let query = self.sign_with(&region, |signer| {
-            let parts = (path.as_str(), request.query.as_str());
             signer.presign(
                 &request.method,
-                parts,
+                path.as_str(),
+                request.query.as_str(),
                 &authority,
                 lifetime.as_secs(),
                 now(),
@@ -617,8 +617,14 @@ impl S3Client {
             .payload_hash
             .unwrap_or_else(|| PayloadHash::Sha256(Sha256::digest(&request.body).into()));
         self.sign_with(region, |signer| {
-            let parts = (path.as_str(), request.query.as_str());
-            signer.sign(&request.method, parts, &mut headers, payload, now());
+            signer.sign(
+                &request.method,
+                path.as_str(),
+                request.query.as_str(),
+                &mut headers,
+                payload,
+                now(),
+            );
         });
         headers.insert(
             USER_AGENT,

@@ -26,7 +26,7 @@ pub struct UploadedPart {
 }
 
 impl UploadedPart {
-    fn parse(element: &Element, (number, len): (u32, u64), algorithm: ChecksumAlgorithm) -> Self {
+    fn parse(element: &Element, number: u32, len: u64, algorithm: ChecksumAlgorithm) -> Self {
         Self {
             number,
             etag: child_text(element, "ETag").trim_matches('"').to_owned(),
@@ -95,13 +95,14 @@ impl RemoteKey<'_> {
     pub async fn copy_part(
         self,
         upload_id: &str,
-        (number, len): (u32, u64),
+        number: u32,
+        len: u64,
         source: &HeaderMap,
         algorithm: ChecksumAlgorithm,
     ) -> Result<UploadedPart, Error> {
         let request = self.part_request(upload_id, number).headers(source);
         let (_, result) = self.send_for_result(&request, "CopyPartResult").await?;
-        Ok(UploadedPart::parse(&result, (number, len), algorithm))
+        Ok(UploadedPart::parse(&result, number, len, algorithm))
     }
 
     /// Lists the stored parts by part number.
@@ -123,7 +124,7 @@ impl RemoteKey<'_> {
             for part in page.children.iter().filter(|child| child.name == "Part") {
                 let number = child_text(part, "PartNumber").parse().unwrap_or(0);
                 let len = child_text(part, "Size").parse().unwrap_or(0);
-                parts.insert(number, UploadedPart::parse(part, (number, len), algorithm));
+                parts.insert(number, UploadedPart::parse(part, number, len, algorithm));
             }
             if child_text(&page, "IsTruncated") != "true" {
                 return Ok(parts);

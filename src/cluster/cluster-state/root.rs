@@ -189,7 +189,7 @@ mod tests {
     }
 
     /// Starts `node` of a cluster of `nodes` with a password; returns the one in effect.
-    fn start(state: &mut State, (node, nodes): (u64, u64), secret: &str) -> String {
+    fn start(state: &mut State, node: u64, nodes: u64, secret: &str) -> String {
         let electorate = (1..=nodes).collect();
         state
             .present_root(node, &credential(secret), &electorate)
@@ -238,30 +238,30 @@ mod tests {
             (1, "old", "new"),
             (2, "old", "old"),
         ] {
-            assert_eq!(start(&mut state, (node, 4), configured), expected);
+            assert_eq!(start(&mut state, node, 4, configured), expected);
         }
     }
 
     #[test]
     fn rollback_to_a_revoked_password_restores_the_rotated_one() {
         let mut state = State::default();
-        start(&mut state, (1, 1), "leaked");
+        start(&mut state, 1, 1, "leaked");
         for rotated in ["first", "second"] {
             state.apply(1, &set(rotated, false, None)).unwrap();
-            assert_eq!(start(&mut state, (1, 1), "leaked"), rotated);
-            assert_eq!(start(&mut state, (1, 1), "typo"), "typo");
-            assert_eq!(start(&mut state, (1, 1), "another"), "another");
-            assert_eq!(start(&mut state, (1, 1), "leaked"), rotated);
+            assert_eq!(start(&mut state, 1, 1, "leaked"), rotated);
+            assert_eq!(start(&mut state, 1, 1, "typo"), "typo");
+            assert_eq!(start(&mut state, 1, 1, "another"), "another");
+            assert_eq!(start(&mut state, 1, 1, "leaked"), rotated);
         }
     }
 
     #[test]
     fn only_the_first_start_after_recovery_decides_alone() {
         let mut state = State::default();
-        start(&mut state, (1, 4), "old");
+        start(&mut state, 1, 4, "old");
         state.root_votes.reset_after_recovery();
-        assert_eq!(start(&mut state, (1, 4), "new"), "new");
-        assert_eq!(start(&mut state, (2, 4), "typo"), "new");
+        assert_eq!(start(&mut state, 1, 4, "new"), "new");
+        assert_eq!(start(&mut state, 2, 4, "typo"), "new");
     }
 
     #[test]

@@ -187,8 +187,15 @@ impl PolicySet {
         resource: &Resource,
         context: &ConditionValues,
     ) -> bool {
-        let caller = (owner == Some(&Owner::Root), owner.and_then(Owner::user));
-        self.decide(caller, action, resource, context, None).is_ok()
+        self.decide(
+            owner == Some(&Owner::Root),
+            owner.and_then(Owner::user),
+            action,
+            resource,
+            context,
+            None,
+        )
+        .is_ok()
     }
 
     /// Returns whether `policies`, of a user or of a credential, must name `action` to grant it.
@@ -213,7 +220,8 @@ impl PolicySet {
 
     fn decide(
         &self,
-        (is_root, user): (bool, Option<&str>),
+        is_root: bool,
+        user: Option<&str>,
         action: Action,
         resource: &Resource,
         context: &ConditionValues,
@@ -306,8 +314,14 @@ fn authorize_with_default(
     default_effect: Option<Effect>,
 ) -> Result<Permit, Denied> {
     let is_root = matches!(identity, Identity::Root(_));
-    let caller = (is_root, identity.user());
-    policy_set.decide(caller, action, &resource, context, default_effect)?;
+    policy_set.decide(
+        is_root,
+        identity.user(),
+        action,
+        &resource,
+        context,
+        default_effect,
+    )?;
     Ok(Permit {
         identity: identity.clone(),
         action,

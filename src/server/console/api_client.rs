@@ -168,7 +168,7 @@ impl ApiClient {
             let settings = self.backend.settings();
             let mut signer = Signer::for_service(access_key, secret, &settings.region, service);
             let now = self.backend.now();
-            signer.sign(&method, (&path, &query), &mut headers, payload, now);
+            signer.sign(&method, &path, &query, &mut headers, payload, now);
         }
         let uri = if query.is_empty() {
             path

@@ -77,7 +77,8 @@ pub(crate) async fn forward_s3(
 pub(crate) async fn download(
     ctx: &RequestContext<'_>,
     client: &ApiClient,
-    (bucket, key): (&str, &str),
+    bucket: &str,
+    key: &str,
     version: Option<&str>,
 ) -> Result<ConsoleResponse, Error> {
     let request = ApiRequest::s3(bucket, key, version.map(|id| ("versionId", id)).as_slice())?;

@@ -49,8 +49,14 @@ pub(crate) async fn open(ctx: &RequestContext<'_>, token: &str) -> Result<Consol
     match Link::resolve(ctx, token).await {
         Ok(Link { client, resource }) if resource.target.kind == LinkKind::Object => {
             let target = resource.target;
-            let object = (target.bucket.as_str(), target.key.as_str());
-            gateway::download(ctx, &client, object, target.version_id.as_deref()).await
+            gateway::download(
+                ctx,
+                &client,
+                target.bucket.as_str(),
+                target.key.as_str(),
+                target.version_id.as_deref(),
+            )
+            .await
         }
         Err(error) if !accepts_html(&ctx.head.headers) => Err(error),
         _ => Ok(redirect(&format!(

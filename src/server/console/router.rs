@@ -161,8 +161,14 @@ async fn route_objects(
     match route {
         "s3" => gateway::forward_s3(ctx, &client, body).await,
         "download" if is_read(ctx) => {
-            let object = (ctx.required("bucket")?, ctx.required("key")?);
-            gateway::download(ctx, &client, object, ctx.query.value("versionId")).await
+            gateway::download(
+                ctx,
+                &client,
+                ctx.required("bucket")?,
+                ctx.required("key")?,
+                ctx.query.value("versionId"),
+            )
+            .await
         }
         "zip" if is_read(ctx) => archive::download(ctx, client).await,
         _ => Err(Error::not_found()),

@@ -98,15 +98,14 @@ impl Metrics {
             extensions: labeled_counter(
                 "sarsen_s3_extension_requests_total",
                 "S3 requests that use one of MinIO's extensions.",
-                (
-                    "extension",
-                    &["force-delete", "import", "replica", "snowball", "zip"],
-                ),
+                "extension",
+                &["force-delete", "import", "replica", "snowball", "zip"],
             )?,
             preflights: labeled_counter(
                 "sarsen_cors_preflights_total",
                 "CORS preflight requests.",
-                ("result", &["allowed", "denied"]),
+                "result",
+                &["allowed", "denied"],
             )?,
             buckets: Arc::default(),
             console: ConsoleCounters::new()?,
@@ -134,7 +133,8 @@ impl Metrics {
 fn labeled_counter(
     name: &str,
     help: &str,
-    (label, values): (&str, &[&str]),
+    label: &str,
+    values: &[&str],
 ) -> prometheus::Result<IntCounterVec> {
     let counter = IntCounterVec::new(Opts::new(name, help), &[label])?;
     for value in values {

@@ -79,9 +79,10 @@ pub fn json_line(document: &impl Serialize) -> Bytes {
 
 /// Streams `backlog` and then live events, skipping those for which `render` returns `None`.
 fn event_stream<T: Clone + Send + 'static>(
-    (backlog, subscription): (Vec<T>, Subscription<T>),
+    events: (Vec<T>, Subscription<T>),
     render: impl Fn(T) -> Option<Bytes> + Send + 'static,
 ) -> BoxStream<'static, BroadcastItem<Bytes>> {
+    let (backlog, subscription) = events;
     let later = stream::unfold(subscription, |mut subscription| async move {
         Some((subscription.next().await, subscription))
     });

@@ -145,7 +145,7 @@ impl Outbox {
         let (queue, records) = mpsc::unbounded_channel();
         let (batch_tx, batches) = mpsc::unbounded_channel();
         let counters = Arc::<Counters>::default();
-        let first = (name.to_owned(), BatchFile::next_seq(&pending));
+        let next_seq = BatchFile::next_seq(&pending);
         for file in pending {
             counters.queued.fetch_add(file.count, Ordering::Relaxed);
             counters.disk_bytes.fetch_add(file.len, Ordering::Relaxed);
@@ -157,7 +157,8 @@ impl Outbox {
             records,
             batch_tx,
             disk_queue.clone(),
-            first,
+            name.to_owned(),
+            next_seq,
             Arc::clone(&counters),
         ));
         tokio::spawn(deliver_loop(
@@ -231,7 +232,8 @@ async fn persist_loop(
     mut incoming: mpsc::UnboundedReceiver<Bytes>,
     batch_tx: mpsc::UnboundedSender<Batch>,
     disk_queue: DiskQueue,
-    (name, mut seq): (String, u64),
+    name: String,
+    mut seq: u64,
     counters: Arc<Counters>,
 ) {
     let mut has_failed = false;

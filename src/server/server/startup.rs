@@ -552,9 +552,13 @@ fn start_notifier(
 }
 
 fn configure_notifier(notifier: &Arc<Notifier>, store: &Arc<Store>, config: &Config) {
-    let settings = (config.region.as_deref(), &config.notify_targets[..]);
     let ca_paths = config.webhooks.ca_paths.clone();
-    notifier.configure(store, settings, move || client_config(&ca_paths));
+    notifier.configure(
+        store,
+        config.region.as_deref(),
+        &config.notify_targets[..],
+        move || client_config(&ca_paths),
+    );
 }
 
 /// Marks new drives with the cluster's format level. The drive probes retry any that fail or hang.
@@ -855,7 +859,8 @@ fn spawn_usage_tasks(
     tasks.spawn(bucket_usage::run_full_counts(Arc::clone(&started.topology)));
     tasks.spawn(bucket_usage::run_collector(
         Arc::clone(&started.cluster_state),
-        (Arc::clone(&started.topology), Arc::clone(&started.store)),
+        Arc::clone(&started.topology),
+        Arc::clone(&started.store),
         admin_client,
         usage_tx,
     ));

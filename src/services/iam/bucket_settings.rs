@@ -17,7 +17,8 @@ pub fn versioning_document(bucket: &Bucket) -> String {
 /// Returns the command that applies a parsed versioning configuration.
 pub fn set_versioning_command(
     name: String,
-    (versioning, exclusions): (s3_types::Versioning, VersioningExclusions),
+    versioning: s3_types::Versioning,
+    exclusions: VersioningExclusions,
 ) -> Command {
     if !exclusions.is_empty() {
         let setting = BucketSetting::VersioningExclusions(exclusions.into());

@@ -45,7 +45,8 @@ impl<K: Hash + Eq, V: PartialEq + Clone> VersionedCache<K, V> {
     fn get_or_parse<Q>(
         &self,
         key: &Q,
-        (version, version_len): (&V, usize),
+        version: &V,
+        version_len: usize,
         parse: impl FnOnce() -> Result<Policy, MalformedPolicy>,
     ) -> Result<Arc<Policy>, MalformedPolicy>
     where
@@ -106,7 +107,8 @@ impl PolicyCache {
     pub(crate) fn policy_set(
         &self,
         state: &State,
-        (identity, key_owner): (&Identity, Option<&AccessKeyOwner>),
+        identity: &Identity,
+        key_owner: Option<&AccessKeyOwner>,
         bucket: Option<&BucketName>,
     ) -> Option<PolicySet> {
         let mut policy_set = PolicySet::default();
@@ -118,7 +120,7 @@ impl PolicyCache {
                 let parse = || Policy::parse_for_identity(text);
                 let policy =
                     self.sessions
-                        .get_or_parse(&session.access_key, (text, text.len()), parse);
+                        .get_or_parse(&session.access_key, text, text.len(), parse);
                 policy_set.inline = Some(ok_or_log(&session.access_key, policy)?);
             }
         } else if let Some(key) = key.filter(|key| Some(*key) != identity.user().or(root))
@@ -130,7 +132,7 @@ impl PolicyCache {
                 let parse = || Policy::parse_for_identity(text);
                 let policy = self
                     .service_accounts
-                    .get_or_parse(key, (&account.revision, 0), parse);
+                    .get_or_parse(key, &account.revision, 0, parse);
                 policy_set.inline = Some(ok_or_log(key, policy)?);
             }
         }
@@ -165,7 +167,7 @@ impl PolicyCache {
         let parse = || Policy::parse_for_bucket(text, name);
         Some(
             self.buckets
-                .get_or_parse(&bucket.id(), (text, text.len()), parse),
+                .get_or_parse(&bucket.id(), text, text.len(), parse),
         )
     }
 
@@ -185,12 +187,12 @@ impl PolicyCache {
         let policy = match state.identities.policies.get(name) {
             Some(policy) => {
                 let parse = || Policy::parse_for_identity(&policy.text.decompress());
-                self.named.get_or_parse(name, (&policy.revision, 0), parse)
+                self.named.get_or_parse(name, &policy.revision, 0, parse)
             }
             None => {
                 let text = built_in(name)?;
                 self.named
-                    .get_or_parse(name, (&0, 0), || Policy::parse_for_identity(text))
+                    .get_or_parse(name, &0, 0, || Policy::parse_for_identity(text))
             }
         };
         ok_or_log(name, policy)
@@ -263,8 +265,8 @@ mod tests {
         let parsed = Policy::parse_for_identity(&text).unwrap();
         let sessions = PolicyCache::default().sessions;
         for session in 0..1000 {
-            let (name, version) = (session.to_string(), (&text, text.len()));
-            let policy = sessions.get_or_parse(&name, version, || Ok(parsed.clone()));
+            let name = session.to_string();
+            let policy = sessions.get_or_parse(&name, &text, text.len(), || Ok(parsed.clone()));
             assert!(policy.is_ok());
             let cached = sessions.cache.lock().entries.len();
             assert!(

@@ -34,7 +34,8 @@ pub fn span_request_id<'a, R: LookupSpan<'a>>(span: &SpanRef<'a, R>) -> Option<R
         .find_map(|span| span.extensions().get().copied())
 }
 
-fn lookup_span<'a>((id, subscriber): (&Id, &'a Dispatch)) -> Option<SpanRef<'a, Registry>> {
+fn lookup_span<'a>(current: (&Id, &'a Dispatch)) -> Option<SpanRef<'a, Registry>> {
+    let (id, subscriber) = current;
     subscriber.downcast_ref::<Registry>()?.span(id)
 }
 

@@ -403,8 +403,12 @@ impl RequestContext {
                 "The value of a policy condition key, such as the Referer header, is too long.";
             return Err(S3Error::new(ErrorCode::AccessDenied, reason));
         }
-        let caller = (&self.identity, self.key_owner.as_deref());
-        let policy_set = self.policies.policy_set(state, caller, resource.bucket());
+        let policy_set = self.policies.policy_set(
+            state,
+            &self.identity,
+            self.key_owner.as_deref(),
+            resource.bucket(),
+        );
         policy_set.ok_or_else(|| ErrorCode::AccessDenied.into())
     }
 }

@@ -109,7 +109,8 @@ impl Notifier {
     pub fn configure(
         self: &Arc<Self>,
         store: &Arc<Store>,
-        (region, all): (Option<&str>, &[TargetSettings]),
+        region: Option<&str>,
+        all: &[TargetSettings],
         trust_store: impl Fn() -> ClientConfig + Send + 'static,
     ) {
         let mut generation = self.generation.lock();

@@ -123,7 +123,7 @@ impl Renderer {
         let encoded: String = pieces
             .map(|it| if it == "%20" { "+" } else { it })
             .collect();
-        let render = |event: &Event| self.record(event, (bucket, key), &encoded).into();
+        let render = |event: &Event| self.record(event, bucket, key, &encoded).into();
         let record = render(event);
         Message {
             event_name: event.name.clone(),
@@ -136,11 +136,11 @@ impl Renderer {
 
     /// Returns the line for listeners. As in MinIO, its key is not encoded.
     pub(crate) fn line(&self, event: &Event, bucket: BucketId, key: &str) -> Vec<u8> {
-        let record = self.record(event, (bucket, key), key);
+        let record = self.record(event, bucket, key, key);
         [br#"{"Records":["#, &record[..], b"]}\n"].concat()
     }
 
-    fn record(&self, event: &Event, object: (BucketId, &str), shown_key: &str) -> Vec<u8> {
+    fn record(&self, event: &Event, bucket: BucketId, key: &str, shown_key: &str) -> Vec<u8> {
         let (region, principal_id) = (self.region.read(), event.principal.as_str());
         let identity = Identity { principal_id };
         let (host, user_agent) = match event.is_lifecycle {
@@ -178,7 +178,7 @@ impl Renderer {
                 object: Object {
                     key: shown_key,
                     size: Some(event.size).filter(|size| *size > 0),
-                    e_tag: self.client_etag(&event.etag, object),
+                    e_tag: self.client_etag(&event.etag, bucket, key),
                     content_type: event.metadata.get("content-type"),
                     user_metadata: &event.metadata,
                     version_id: &event.version_id,
@@ -201,7 +201,7 @@ impl Renderer {
     }
 
     /// Decrypts the ETag of an SSE-S3 object, whose stored form starts with `~`.
-    fn client_etag(&self, stored: &str, (bucket, key): (BucketId, &str)) -> String {
+    fn client_etag(&self, stored: &str, bucket: BucketId, key: &str) -> String {
         let encrypted = match stored.strip_prefix('~').and_then(Etag::parse) {
             Some(Etag::Md5(digest)) => Etag::EncryptedMd5(digest),
             Some(Etag::Multipart(digest, parts)) => Etag::EncryptedMultipart(digest, parts),

@@ -194,7 +194,7 @@ impl Replicator {
                                 && link.is_standby
                                 && link.config.endpoint == target.config.endpoint
                         });
-                        self.start_link((name, bucket), target, previous, sibling)
+                        self.start_link(name, bucket, target, previous, sibling)
                     }
                 };
                 let Some(mut running) = running else { continue };
@@ -212,7 +212,8 @@ impl Replicator {
 
     fn start_link(
         &self,
-        (name, bucket): (&str, &Bucket),
+        name: &str,
+        bucket: &Bucket,
         target: &RemoteTarget,
         previous: Option<RunningLink>,
         sibling: Option<&Link>,

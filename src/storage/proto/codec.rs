@@ -66,7 +66,8 @@ impl From<proto::SequenceNumber> for SequenceNumber {
 }
 
 impl From<DrivePosition> for proto::DrivePosition {
-    fn from((pool, set, drive_index): DrivePosition) -> Self {
+    fn from(value: DrivePosition) -> Self {
+        let (pool, set, drive_index) = value;
         Self {
             pool: pool.into(),
             set: set.into(),
@@ -324,7 +325,8 @@ pub fn decode_selector(selector: Option<proto::VersionSelector>) -> Option<Versi
 }
 
 impl From<(SequenceNumber, SequenceNumber)> for proto::RecordId {
-    fn from((created_seq, seq): (SequenceNumber, SequenceNumber)) -> Self {
+    fn from(value: (SequenceNumber, SequenceNumber)) -> Self {
+        let (created_seq, seq) = value;
         Self {
             created_seq: Some(created_seq.into()),
             seq: Some(seq.into()),

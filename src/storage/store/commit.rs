@@ -644,7 +644,7 @@ impl PendingCommit {
         };
         let extent = first_extent(record)?;
         let rebuilt =
-            rebuild_shard_files(&self.set, &key_ref, &extent, (sources, missing), None).await?;
+            rebuild_shard_files(&self.set, &key_ref, &extent, sources, missing, None).await?;
         self.payload.ready = self.payload.ready.union(rebuilt);
         Ok(())
     }

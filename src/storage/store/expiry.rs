@@ -82,7 +82,8 @@ impl ErasureSet {
     /// Reads only the metadata that decides the result, from `responses` if they have it.
     pub(crate) async fn due_actions<'a>(
         self: &Arc<Self>,
-        (loc, key): (&KeyLocation, &str),
+        loc: &KeyLocation,
+        key: &str,
         headers: &[RecordHeader],
         responses: &DriveResponses,
         evaluation: &Evaluation<'a>,
@@ -222,7 +223,7 @@ impl ErasureSet {
             versioning: self.effective_versioning(loc, lease, Versioning::Off)?,
             clock,
         };
-        let actions = self.due_actions((loc, key), &headers, &recovered.responses, &evaluation);
+        let actions = self.due_actions(loc, key, &headers, &recovered.responses, &evaluation);
         for (done, action) in actions.await?.into_iter().enumerate() {
             if done == ACTIONS_PER_REQUEST_MAX || done > 0 && guard.has_waiting_client() {
                 return Ok(true);

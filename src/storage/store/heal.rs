@@ -481,7 +481,7 @@ impl HealTarget<'_> {
         for ((drive_index, role), response) in drive_indices.zip(results) {
             match response {
                 Ok(records) => {
-                    set.add_response(&request, &mut responses, (drive_index, role), records)
+                    set.add_response(&request, &mut responses, drive_index, role, records)
                 }
                 Err(drive::Error::Fenced { .. }) => {
                     set.handle_fenced(lease).await;
@@ -575,10 +575,16 @@ impl HealTarget<'_> {
                 if self.mode == HealMode::Repair && !writable.is_empty() {
                     // A drive does not let a new record reference a file whose record is gone, so
                     // stale drives get new files.
-                    let drive_indices = (sources.without(stale), repair.stale);
                     let (set, budget) = (self.set, Some(&self.set.repair_budget));
-                    let payload =
-                        rebuild_payload(set, &self.key_ref, header, drive_indices, budget).await?;
+                    let payload = rebuild_payload(
+                        set,
+                        &self.key_ref,
+                        header,
+                        sources.without(stale),
+                        repair.stale,
+                        budget,
+                    )
+                    .await?;
                     repair.repaired = replicate_record(set, lease, payload).await;
                 }
             }

@@ -125,11 +125,12 @@ impl ErasureSet {
 /// An update that clients cannot observe gets no entries.
 fn entry_source<'a>(
     update: &MetadataUpdate,
-    (tags, lock): &(Vec<(String, String)>, ObjectLock),
+    previous: &(Vec<(String, String)>, ObjectLock),
     metadata: &'a ObjectMetadata,
     current: &'a CurrentVersion,
     context: Option<&'a EventContext>,
 ) -> EntrySource<'a> {
+    let (tags, lock) = previous;
     let (kind, foreign) = match update {
         MetadataUpdate::Tags(_) => (ChangeKind::TagsChanged, None),
         MetadataUpdate::Retention(_) => (ChangeKind::RetentionChanged, None),

@@ -212,7 +212,8 @@ impl DriveResponses {
 
 impl ErasureSet {
     pub(crate) fn new(
-        (number, global_id): (usize, usize),
+        number: usize,
+        global_id: usize,
         config: SetConfig,
         shared: &SharedResources,
         background_commits: CommitSender,
@@ -458,7 +459,8 @@ impl ErasureSet {
         &self,
         request: &RecordsRequest,
         responses: &mut DriveResponses,
-        (drive_index, role): (usize, QuorumRole),
+        drive_index: usize,
+        role: QuorumRole,
         records: DriveRecords,
     ) {
         let replicas = self.replica_records(request.slot, &records);

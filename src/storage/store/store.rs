@@ -119,9 +119,9 @@ impl Store {
             let index_in_pool = sets_per_pool.entry(config.pool).or_default();
             let global_id = (usize::from(config.pool) << 16) | *index_in_pool;
             *index_in_pool += 1;
-            let numbers = (number, global_id);
             let set = Arc::new(ErasureSet::new(
-                numbers,
+                number,
+                global_id,
                 config,
                 &shared,
                 background_commits,

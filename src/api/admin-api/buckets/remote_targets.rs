@@ -99,17 +99,23 @@ impl ReplicationOp {
         let name = self.bucket.as_str();
         let bucket = ctx.state.buckets.get(name).ok_or(ErrorCode::NoSuchBucket)?;
         let replication = bucket.replication.clone().unwrap_or_default();
-        let (source, replicator) = ((name, bucket), ctx.deployment.replicator());
+        let replicator = ctx.deployment.replicator();
         match self.kind {
             Kind::ListTargets => list(name, &replication, ctx),
-            Kind::AddTarget => set(source, &replication, None, ctx).await,
-            Kind::UpdateTarget(names) => set(source, &replication, Some(&names), ctx).await,
+            Kind::AddTarget => set(name, bucket, &replication, None, ctx).await,
+            Kind::UpdateTarget(names) => set(name, bucket, &replication, Some(&names), ctx).await,
             Kind::RemoveTarget(arn) => {
                 let target = find(&replication, &arn)?;
                 if replication.rules.iter().any(|it| it.rule.target == arn) {
                     return Err(ErrorCode::XMinioAdminRemoteRemoveDisallowed.into());
                 }
-                propose(source, ReplicationChange::RemoveTarget(target.id), ctx).await?;
+                propose(
+                    name,
+                    bucket,
+                    ReplicationChange::RemoveTarget(target.id),
+                    ctx,
+                )
+                .await?;
                 let mut response = empty_response();
                 *response.status_mut() = http::StatusCode::NO_CONTENT;
                 Ok(response)
@@ -145,7 +151,8 @@ fn find<'a>(replication: &'a Replication, arn: &str) -> Result<&'a RemoteTarget,
 }
 
 async fn propose(
-    (name, bucket): (&str, &Bucket),
+    name: &str,
+    bucket: &Bucket,
     change: ReplicationChange,
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
@@ -203,7 +210,8 @@ fn list(
 
 /// Adds a target, or changes the `updated` settings of one. Returns its ARN.
 async fn set(
-    source: (&str, &Bucket),
+    name: &str,
+    bucket: &Bucket,
     replication: &Replication,
     updated: Option<&BTreeSet<String>>,
     ctx: &AdminContext,
@@ -232,7 +240,7 @@ async fn set(
     let is_moved = old.is_some_and(|old| old.config.endpoint != config.endpoint);
     if is_moved {
         // The existing rules will export objects to the new server.
-        let resource = Resource::Bucket(parse_bucket(source.0)?);
+        let resource = Resource::Bucket(parse_bucket(name)?);
         ctx.requester
             .authorize(&ctx.state, Action::PutReplicationConfiguration, resource)?;
     }
@@ -243,7 +251,7 @@ async fn set(
         let checked = ctx
             .deployment
             .replicator()
-            .check_target(source.1, &config)
+            .check_target(bucket, &config)
             .await?;
         config.is_plain_s3 = checked.is_plain_s3;
         identity = checked.identity;
@@ -257,18 +265,20 @@ async fn set(
     };
     let (response, config) = (json_response(&arn), Box::new(config));
     propose(
-        source,
+        name,
+        bucket,
         ReplicationChange::SetTarget { id, arn, config },
         ctx,
     )
     .await?;
-    record_server(source, id, identity, is_moved, ctx).await?;
+    record_server(name, bucket, id, identity, is_moved, ctx).await?;
     response
 }
 
 /// Records which server a target is, and starts a resync if it has a new address.
 async fn record_server(
-    source: (&str, &Bucket),
+    name: &str,
+    bucket: &Bucket,
     target: u64,
     identity: String,
     is_moved: bool,
@@ -281,7 +291,7 @@ async fn record_server(
         now_ms,
     };
     if identify.required_level() <= ctx.state.format_level {
-        propose(source, identify, ctx).await?;
+        propose(name, bucket, identify, ctx).await?;
     }
     if is_moved {
         // The new server may lack the versions that were sent to the old one.
@@ -291,7 +301,7 @@ async fn record_server(
             before_ms: now_ms + CHECK_MARGIN_MS,
             now_ms,
         };
-        propose(source, resync, ctx).await?;
+        propose(name, bucket, resync, ctx).await?;
     }
     Ok(())
 }

@@ -22,7 +22,7 @@ use crate::events::publish_read;
 use crate::handler::S3Handler;
 use crate::object::{self, apply_response_overrides, check_overrides, load_sse, resolve_range};
 use crate::request::S3Request;
-use crate::request::authorization::{LISTING_KEYS, authorize_version, look_up};
+use crate::request::authorization::{LISTING_KEYS, VersionTarget, authorize_version, look_up};
 use crate::response::{BodyError, ObjectBytes, S3Response};
 use crate::sse::{self, SseMode};
 
@@ -61,12 +61,13 @@ impl<'a> ZipObject<'a> {
     async fn open(
         handler: &'a S3Handler,
         req: &S3Request,
-        (bucket, key): (&BucketName, &'a ObjectKey),
+        bucket: &BucketName,
+        key: &'a ObjectKey,
         mut found: StoredVersion,
         event: EventName,
     ) -> Result<Self, S3Error> {
-        let sse_mode = load_sse(handler, req, (bucket, key), &mut found.metadata).await?;
-        publish_read(handler, req, (event, bucket, key), &found, None);
+        let sse_mode = load_sse(handler, req, bucket, key, &mut found.metadata).await?;
+        publish_read(handler, req, event, bucket, key, &found, None);
         Ok(Self {
             handler,
             bucket: req.bucket(bucket)?.id(),
@@ -152,20 +153,26 @@ fn invalid_archive() -> S3Error {
 async fn plan_read<'a>(
     handler: &'a S3Handler,
     op: &'a ReadObject,
-    (path, method): (&str, &'static str),
+    path: &str,
+    method: &'static str,
     req: &S3Request,
 ) -> Result<(ZipObject<'a>, ZipMember, ByteRange, S3Response), S3Error> {
     check_overrides(op, req)?;
     if op.part_number.is_some() {
         return Err(ErrorCode::InvalidPartNumber.into());
     }
-    let (found, versioned) =
-        object::find(handler, req, (&op.bucket, &op.key, op.version), method).await?;
+    let (found, versioned) = object::find(
+        handler,
+        req,
+        VersionTarget::new(&op.bucket, &op.key, op.version),
+        method,
+    )
+    .await?;
     let event = match method {
         "HEAD" => EventName::Head,
         _ => EventName::Get,
     };
-    let archive = ZipObject::open(handler, req, (&op.bucket, &op.key), found, event).await?;
+    let archive = ZipObject::open(handler, req, &op.bucket, &op.key, found, event).await?;
     // Of several files with one name, the last replaces the others.
     let mut last = None;
     let remember = |member: ZipMember| {
@@ -224,7 +231,7 @@ pub(crate) async fn head(
     path: &str,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let (.., response) = plan_read(handler, op, (path, "HEAD"), req).await?;
+    let (.., response) = plan_read(handler, op, path, "HEAD", req).await?;
     Ok(response)
 }
 
@@ -234,7 +241,7 @@ pub(crate) async fn get(
     path: &str,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let (archive, member, range, response) = plan_read(handler, op, (path, "GET"), req).await?;
+    let (archive, member, range, response) = plan_read(handler, op, path, "GET", req).await?;
     if member.is_encrypted || !matches!(member.method, STORED | DEFLATED) {
         return Err(S3Error::not_implemented(
             "Reading an encrypted ZIP file, or one that is not compressed with Deflate,",
@@ -342,7 +349,8 @@ pub(crate) async fn list(
             s3_types::object_list_v2(op, page, &handler.owner),
         )
     };
-    let (ctx, target) = (req.ctx.without_keys(&LISTING_KEYS), (&op.bucket, key, None));
+    let ctx = req.ctx.without_keys(&LISTING_KEYS);
+    let target = VersionTarget::new(&op.bucket, key, None);
     let grant = authorize_version(handler, &ctx, &req.state, Action::GetObject, target).await?;
     let Some(found) = look_up(handler, req.bucket(&op.bucket)?.id(), key, None).await? else {
         return Ok(render(&Page {
@@ -352,7 +360,7 @@ pub(crate) async fn list(
         }));
     };
     grant.recheck_tags(&ctx, None, &found)?;
-    let archive = ZipObject::open(handler, req, (&op.bucket, key), found, EventName::Get).await?;
+    let archive = ZipObject::open(handler, req, &op.bucket, key, found, EventName::Get).await?;
     let max = usize::try_from(op.scope.keys_max).unwrap_or(0);
     let mut names = first_names(&archive, op, max + 1).await?;
     let is_truncated = names.len() > max && names.pop_last().is_some();

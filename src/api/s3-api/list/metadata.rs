@@ -16,7 +16,7 @@ use crate::handler::S3Handler;
 use crate::metadata::envelope_kind;
 use crate::object::lock;
 use crate::request::S3Request;
-use crate::request::authorization::{LISTING_KEYS, authorize_version, look_up};
+use crate::request::authorization::{LISTING_KEYS, VersionTarget, authorize_version, look_up};
 
 /// How many objects of one page are read concurrently.
 const CONCURRENT_READS: usize = 16;
@@ -69,14 +69,14 @@ async fn read(
     // HeadObject returns the number of tags, so their absence needs no further permission.
     let get_tags = (!found.metadata.tags.is_empty()).then_some(get_tags);
     for action in std::iter::once(get).chain(get_tags) {
-        let object = (bucket, &key, entry.version);
+        let object = VersionTarget::new(bucket, &key, entry.version);
         ctx.yield_if_busy().await;
         authorize_version(handler, ctx, &req.state, action, object)
             .await
             .and_then(|grant| grant.recheck_tags(ctx, entry.version, &found))
             .map_err(|error| explain_denial(error, action).with_detail("Key", key.as_str()))?;
     }
-    let lock = lock::readable_headers(req, (bucket, &key, entry.version), &found);
+    let lock = lock::readable_headers(req, VersionTarget::new(bucket, &key, entry.version), &found);
     let (header, mut metadata) = (found.header, metadata_of(found));
     metadata
         .system

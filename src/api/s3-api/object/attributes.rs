@@ -10,28 +10,36 @@ use crate::handler::S3Handler;
 use crate::metadata::from_stored_checksum;
 use crate::object::{find, load_sse, with_version};
 use crate::request::S3Request;
+use crate::request::authorization::VersionTarget;
 use crate::response::S3Response;
-use crate::sse::decrypt_part_digests;
+use crate::sse::{ObjectRef, decrypt_part_digests};
 
 pub(crate) async fn get(
     handler: &S3Handler,
     op: &GetObjectAttributes,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let target = (&op.bucket, &op.key, op.version);
+    let target = VersionTarget::new(&op.bucket, &op.key, op.version);
     let (mut found, versioned) = find(handler, req, target, "GET").await?;
-    let sse_mode = load_sse(handler, req, (&op.bucket, &op.key), &mut found.metadata).await?;
+    let sse_mode = load_sse(handler, req, &op.bucket, &op.key, &mut found.metadata).await?;
     op.conditions
         .check(&found.header.etag.to_string(), found.header.modified)?;
-    let object = (req.bucket(&op.bucket)?.id(), &op.key);
+    let object = ObjectRef::new(req.bucket(&op.bucket)?.id(), &op.key);
     decrypt_part_digests(
         handler,
         object,
         sse_mode.as_ref(),
         &mut found.metadata.extents,
     )?;
-    let event = (s3_types::EventName::Attributes, &op.bucket, &op.key);
-    publish_read(handler, req, event, &found, None);
+    publish_read(
+        handler,
+        req,
+        s3_types::EventName::Attributes,
+        &op.bucket,
+        &op.key,
+        &found,
+        None,
+    );
     let (header, metadata) = (&found.header, &found.metadata);
     let parts = metadata.extents.iter().filter(|extent| extent.number > 0);
     let part = |extent: &store::Extent| ListedPart {
@@ -68,7 +76,7 @@ pub(crate) async fn get_acl(
     op: &ObjectTarget,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let target = (&op.bucket, &op.key, op.version);
+    let target = VersionTarget::new(&op.bucket, &op.key, op.version);
     let (found, versioned) = find(handler, req, target, "GET").await?;
     let document = s3_types::access_control_policy(&handler.owner);
     let response = S3Response::xml(StatusCode::OK, document);
@@ -83,7 +91,7 @@ pub(crate) async fn put_acl(
 ) -> Result<S3Response, S3Error> {
     let (req, document) = req.read_document(handler).await?;
     s3_types::parse_acl(&document, &handler.owner)?;
-    let target = (&op.bucket, &op.key, op.version);
+    let target = VersionTarget::new(&op.bucket, &op.key, op.version);
     let (found, versioned) = find(handler, &req, target, "PUT").await?;
     let response = S3Response::empty(StatusCode::OK);
     Ok(with_version(response, versioned, found.header.version))

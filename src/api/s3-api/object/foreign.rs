@@ -47,7 +47,8 @@ pub(crate) fn with_server_id(
 /// Returns the precondition that creates the version which a request describes.
 pub(crate) fn new_version(
     handler: &S3Handler,
-    (object, sse_mode): (ObjectRef<'_>, Option<&SseMode>),
+    object: ObjectRef<'_>,
+    sse_mode: Option<&SseMode>,
     foreign: &ForeignRequest,
 ) -> Result<Preconditions, S3Error> {
     Ok(Preconditions::Foreign(ForeignVersion {
@@ -65,7 +66,8 @@ pub(crate) fn new_version(
 /// ordinary upload. Fails unless the upload and the request are of the same kind.
 pub(crate) fn completed_version(
     handler: &S3Handler,
-    object: (ObjectRef<'_>, Option<&SseMode>),
+    object: ObjectRef<'_>,
+    sse_mode: Option<&SseMode>,
     req: &S3Request,
     upload: &Upload,
 ) -> Result<Option<Preconditions>, S3Error> {
@@ -77,7 +79,7 @@ pub(crate) fn completed_version(
                 origin,
                 ..*foreign
             };
-            new_version(handler, object, &foreign).map(Some)
+            new_version(handler, object, sse_mode, &foreign).map(Some)
         }
         _ => Err(S3Error::invalid_request(
             "The requests that create and complete a multipart upload must both be replication \
@@ -90,7 +92,8 @@ pub(crate) fn completed_version(
 pub(crate) async fn put(
     handler: &S3Handler,
     op: PutObject,
-    (req, foreign): (&S3Request, &ForeignRequest),
+    req: &S3Request,
+    foreign: &ForeignRequest,
     body: RequestBody,
 ) -> Result<S3Response, S3Error> {
     let error = match write(handler, op.clone(), req, body).await {
@@ -98,7 +101,7 @@ pub(crate) async fn put(
         Err(error) => error,
     };
     if error.code == ErrorCode::PreconditionFailed && !foreign.changed.is_empty() {
-        match merge(handler, (req, foreign), (&op.bucket, &op.key), &op.new).await {
+        match merge(handler, req, foreign, &op.bucket, &op.key, &op.new).await {
             // A conflict means that a newer null version exists.
             Err(failed) if failed.code != ErrorCode::VersionConflict => return Err(failed),
             _ => {}
@@ -111,7 +114,8 @@ pub(crate) async fn put(
 pub(crate) async fn update_metadata(
     handler: &S3Handler,
     op: &CopyObject,
-    (req, foreign): (&S3Request, &ForeignRequest),
+    req: &S3Request,
+    foreign: &ForeignRequest,
 ) -> Result<S3Response, S3Error> {
     let (version, source) = (foreign.require_version()?, &op.source);
     if (&source.bucket, &source.key, source.version) != (&op.bucket, &op.key, Some(version)) {
@@ -119,11 +123,11 @@ pub(crate) async fn update_metadata(
             "A replicated copy of another version",
         ));
     }
-    merge(handler, (req, foreign), (&op.bucket, &op.key), &op.new).await?;
+    merge(handler, req, foreign, &op.bucket, &op.key, &op.new).await?;
     let bucket = req.bucket(&op.bucket)?.id();
     let found = handler.store.find(bucket, &op.key, Some(version)).await;
     let header = found.map_err(|error| map_store_error(&error))?.header;
-    let etag = sse::decrypt_etag(handler, (bucket, op.key.as_str()), header.etag);
+    let etag = sse::decrypt_etag(handler, bucket, op.key.as_str(), header.etag);
     let document = s3_types::copy_object_result(etag, header.modified, None);
     Ok(with_version(
         S3Response::xml(StatusCode::OK, document),
@@ -135,8 +139,10 @@ pub(crate) async fn update_metadata(
 /// Merges the tags and the lock of `new` into the version that the request names.
 async fn merge(
     handler: &S3Handler,
-    (req, foreign): (&S3Request, &ForeignRequest),
-    (name, key): (&BucketName, &ObjectKey),
+    req: &S3Request,
+    foreign: &ForeignRequest,
+    name: &BucketName,
+    key: &ObjectKey,
     new: &NewObject,
 ) -> Result<(), S3Error> {
     let bucket = req.bucket(name)?;
@@ -146,7 +152,7 @@ async fn merge(
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(name, bucket.id())?;
     let version = foreign.require_version()?;
-    let target = (name, key, Some(version));
+    let target = VersionTarget::new(name, key, Some(version));
     check_retention_update(handler, req, target, new.lock.retention).await?;
     let bypass_governance =
         foreign.changed.retention.is_some() && may_weaken_retention(handler, req, target).await?;
@@ -162,7 +168,7 @@ async fn merge(
         bypass_governance,
     };
     let reservation = handler
-        .reserve_tag_quota((&bucket, key), Some(version), new.tags.pairs())
+        .reserve_tag_quota(&bucket, key, Some(version), new.tags.pairs())
         .await?;
     let merged = handler.store.merge_metadata(
         bucket.id(),
@@ -185,10 +191,11 @@ async fn merge(
 async fn may_weaken_retention(
     handler: &S3Handler,
     req: &S3Request,
-    target @ (name, key, version): VersionTarget<'_>,
+    target: VersionTarget<'_>,
 ) -> Result<bool, S3Error> {
     let action = Action::BypassGovernanceRetention;
-    let found = look_up(handler, req.bucket(name)?.id(), key, version).await?;
+    let bucket = req.bucket(target.bucket)?.id();
+    let found = look_up(handler, bucket, target.key, target.version).await?;
     let decision = match found.is_some_and(|found| found.header.is_replica()) {
         true => check_version_not_denied(handler, &req.ctx, &req.state, action, target).await,
         false => req.authorize(handler, action, target).await.map(drop),
@@ -204,15 +211,17 @@ async fn may_weaken_retention(
 pub(crate) async fn delete(
     handler: &S3Handler,
     op: &DeleteObject,
-    (req, foreign): (&S3Request, &ForeignRequest),
+    req: &S3Request,
+    foreign: &ForeignRequest,
 ) -> Result<S3Response, S3Error> {
     let version = Some(foreign.require_version()?);
     let conditions = match foreign.is_delete_marker {
         true => {
-            let object = (req.bucket(&op.bucket)?.id(), &op.key);
+            let object = ObjectRef::new(req.bucket(&op.bucket)?.id(), &op.key);
             new_version(
                 handler,
-                (object, None),
+                object,
+                None,
                 &ForeignRequest {
                     etag: None,
                     ..*foreign
@@ -226,7 +235,7 @@ pub(crate) async fn delete(
     };
     let deleted = match delete_one(handler, req, &op.bucket, &op.key, version, conditions).await {
         Err(error) if error.code == ErrorCode::VersionConflict => {
-            remove_repeated_marker(handler, op, (req, foreign))
+            remove_repeated_marker(handler, op, req, foreign)
                 .await?
                 .ok_or(error)?
         }
@@ -244,7 +253,8 @@ pub(crate) async fn delete(
 async fn remove_repeated_marker(
     handler: &S3Handler,
     op: &DeleteObject,
-    (req, foreign): (&S3Request, &ForeignRequest),
+    req: &S3Request,
+    foreign: &ForeignRequest,
 ) -> Result<Option<store::DeleteOutput>, S3Error> {
     let (version, origin) = (foreign.version, foreign.origin);
     let found = handler
@@ -257,7 +267,8 @@ async fn remove_repeated_marker(
     if origin != ForeignOrigin::Replica || foreign.require_modified()?.to_timestamp() <= modified {
         return Ok(None);
     }
-    let (action, target) = (Action::DeleteObjectVersion, (&op.bucket, &op.key, version));
+    let action = Action::DeleteObjectVersion;
+    let target = VersionTarget::new(&op.bucket, &op.key, version);
     check_version_not_denied(handler, &req.ctx, &req.state, action, target).await?;
     let removal = Preconditions::ForeignRemoval(ForeignRemoval {
         origin,

@@ -18,23 +18,32 @@ use types::{BucketName, Etag};
 use crate::handler::S3Handler;
 use crate::object;
 use crate::request::body::{BodyState, PayloadAuth, RequestBody};
-use crate::request::request_url;
+use crate::request::{HttpRequest, request_url};
 use crate::response::S3Response;
 
 /// Forms up to this size are buffered entirely, so that fields such as a submit button may follow
 /// the file.
 const BUFFERED_FORM_MAX: u32 = 16 << 20;
 
+/// What is known about a `PostObject` request before its form is read.
+pub(crate) struct FormRequest<'a> {
+    pub(crate) head: &'a Parts,
+    pub(crate) bucket: &'a BucketName,
+    pub(crate) body_headers: &'a BodyHeaders,
+}
+
 pub(crate) async fn post(
     handler: &S3Handler,
-    (head, bucket, body_headers): (&Parts, &BucketName, &BodyHeaders),
+    request: FormRequest<'_>,
     client: ClientConnection,
-    (incoming, body_state): (IncomingBody, &BodyState),
+    incoming: IncomingBody,
+    body_state: &BodyState,
     info: &mut RequestInfo,
 ) -> Result<S3Response, S3Error> {
+    let FormRequest { head, bucket, .. } = request;
     let mut body = RequestBody::new(
         incoming,
-        body_headers,
+        request.body_headers,
         PayloadAuth::NONE,
         body_state.clone(),
         ObjectMetadata::default(),
@@ -72,13 +81,13 @@ pub(crate) async fn post(
     };
     let (head, request) = to_put_request(handler, head, &form)?;
     let declared = request.body.clone();
-    let authorized = handler.authorize_request(
-        (&head, request),
-        authenticated,
-        (client, now),
-        (None, body_state),
-        info,
-    );
+    let http = HttpRequest {
+        head: &head,
+        client,
+        incoming: None,
+        body_state,
+    };
+    let authorized = handler.authorize_request(http, request, authenticated, now, info);
     let (Op::PutObject(op), req) = authorized.await? else {
         return Err(ErrorCode::MalformedPOSTRequest.into());
     };

@@ -66,9 +66,14 @@ fn check_max_retention(
 pub(super) async fn check_retention_update(
     handler: &S3Handler,
     req: &S3Request,
-    (name, key, version): VersionTarget<'_>,
+    target: VersionTarget<'_>,
     retention: Option<Retention>,
 ) -> Result<Option<VersionId>, S3Error> {
+    let VersionTarget {
+        bucket: name,
+        key,
+        version,
+    } = target;
     let Some(new) = retention else {
         return Ok(version);
     };
@@ -184,11 +189,11 @@ async fn get(
     serialize: fn(ObjectLock) -> Option<String>,
 ) -> Result<S3Response, S3Error> {
     check_enabled(&req.bucket(&op.bucket)?)?;
-    let target = (&op.bucket, &op.key, op.version);
+    let target = VersionTarget::new(&op.bucket, &op.key, op.version);
     let (found, versioned) = find(handler, req, target, "GET").await?;
     let document = serialize(found.metadata.lock);
     let document = document.ok_or(ErrorCode::NoSuchObjectLockConfiguration)?;
-    publish_read(handler, req, (event, &op.bucket, &op.key), &found, None);
+    publish_read(handler, req, event, &op.bucket, &op.key, &found, None);
     let response = S3Response::xml(StatusCode::OK, document);
     Ok(with_version(response, versioned, found.header.version))
 }
@@ -210,7 +215,7 @@ pub(crate) async fn put(
         }
         Some(EarlyDocument::Retention(retention)) => {
             check_in_future(retention, req.now)?;
-            let target = (&op.bucket, &op.key, op.version);
+            let target = VersionTarget::new(&op.bucket, &op.key, op.version);
             let version = check_retention_update(handler, req, target, retention).await?;
             let change = RetentionChange {
                 retention,

@@ -45,7 +45,8 @@ impl S3Handler {
     /// That version is looked up only if the write does not fit beside it.
     pub(crate) async fn reserve_quota(
         &self,
-        (bucket, key): (&Bucket, &ObjectKey),
+        bucket: &Bucket,
+        key: &ObjectKey,
         req: &S3Request,
         write: WriteCharge,
     ) -> Result<QuotaReservation<'_>, S3Error> {
@@ -61,7 +62,8 @@ impl S3Handler {
     /// Completion also frees the upload's own charge, so parts may use that to fill the quota.
     pub(crate) async fn reserve_part_quota(
         &self,
-        (bucket, key): (&Bucket, &ObjectKey),
+        bucket: &Bucket,
+        key: &ObjectKey,
         req: &S3Request,
         size: u64,
     ) -> Result<QuotaReservation<'_>, S3Error> {
@@ -78,7 +80,8 @@ impl S3Handler {
     /// Reserves the amount by which new tags raise the charge for a version.
     pub(crate) async fn reserve_tag_quota(
         &self,
-        (bucket, key): (&Bucket, &ObjectKey),
+        bucket: &Bucket,
+        key: &ObjectKey,
         version: Option<VersionId>,
         tags: &[(String, String)],
     ) -> Result<QuotaReservation<'_>, S3Error> {
@@ -101,7 +104,8 @@ impl S3Handler {
     /// marker per version.
     pub(crate) async fn delete_within_quota(
         &self,
-        (bucket, key): (&Bucket, &ObjectKey),
+        bucket: &Bucket,
+        key: &ObjectKey,
         mut delete: DeleteParams,
     ) -> Result<DeleteOutput, S3Error> {
         let adds_marker = matches!(delete.preconditions, Preconditions::Foreign(_))
@@ -156,7 +160,8 @@ impl S3Handler {
     /// Checks that a completed upload fits, not counting the version that it replaces.
     pub(crate) async fn check_upload_quota(
         &self,
-        (bucket, key): (&Bucket, &ObjectKey),
+        bucket: &Bucket,
+        key: &ObjectKey,
         req: &S3Request,
         size: u64,
     ) -> Result<(), S3Error> {

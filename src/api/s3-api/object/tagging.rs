@@ -8,6 +8,7 @@ use crate::error::map_store_error;
 use crate::handler::S3Handler;
 use crate::object::{delete_marker_error, find, with_version};
 use crate::request::S3Request;
+use crate::request::authorization::VersionTarget;
 use crate::request::early_document::EarlyDocument;
 use crate::response::S3Response;
 
@@ -16,7 +17,7 @@ pub(crate) async fn get(
     op: &ObjectTarget,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let target = (&op.bucket, &op.key, op.version);
+    let target = VersionTarget::new(&op.bucket, &op.key, op.version);
     let (found, versioned) = find(handler, req, target, "GET").await?;
     let tags = TagSet::new(found.metadata.tags, TagTarget::Object)?;
     let response = S3Response::xml(StatusCode::OK, s3_types::tagging(&tags));
@@ -61,7 +62,7 @@ async fn set(
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
     let reservation = handler
-        .reserve_tag_quota((&bucket, &op.key), op.version, &tags)
+        .reserve_tag_quota(&bucket, &op.key, op.version, &tags)
         .await?;
     let update = handler.store.set_tags(
         bucket.id(),

@@ -17,7 +17,26 @@ use crate::request::S3Request;
 pub(crate) const LISTING_KEYS: [&str; 3] = ["s3:prefix", "s3:max-keys", "s3:delimiter"];
 
 /// A bucket, key and optional version ID.
-pub(crate) type VersionTarget<'a> = (&'a BucketName, &'a ObjectKey, Option<VersionId>);
+#[derive(Clone, Copy)]
+pub(crate) struct VersionTarget<'a> {
+    pub(crate) bucket: &'a BucketName,
+    pub(crate) key: &'a ObjectKey,
+    pub(crate) version: Option<VersionId>,
+}
+
+impl<'a> VersionTarget<'a> {
+    pub(crate) fn new(
+        bucket: &'a BucketName,
+        key: &'a ObjectKey,
+        version: Option<VersionId>,
+    ) -> Self {
+        Self {
+            bucket,
+            key,
+            version,
+        }
+    }
+}
 
 /// A successful authorization.
 #[derive(Debug)]
@@ -58,7 +77,8 @@ pub(crate) async fn authorize_op(
     handler: &S3Handler,
     ctx: &RequestContext,
     state: &State,
-    (op, foreign): (&Op, Option<&ForeignRequest>),
+    op: &Op,
+    foreign: Option<&ForeignRequest>,
     action: Action,
 ) -> Result<Option<Grant>, S3Error> {
     let resource = match (op.bucket(), op.key()) {
@@ -73,8 +93,8 @@ pub(crate) async fn authorize_op(
             return Ok(None);
         }
         (Some(bucket), Some(key)) => {
-            let grant =
-                authorize_object_op(handler, (ctx, state), (op, foreign), action, (bucket, key));
+            let version = VersionTarget::new(bucket, key, op.version());
+            let grant = authorize_object_op(handler, ctx, state, op, foreign, action, version);
             return grant.await.map(Some);
         }
         (Some(bucket), None) => Resource::Bucket(bucket.clone()),
@@ -116,26 +136,24 @@ pub(crate) async fn authorize_op(
 /// Authorizes an operation on an object.
 async fn authorize_object_op(
     handler: &S3Handler,
-    (ctx, state): (&RequestContext, &State),
-    (op, foreign): (&Op, Option<&ForeignRequest>),
+    ctx: &RequestContext,
+    state: &State,
+    op: &Op,
+    foreign: Option<&ForeignRequest>,
     mut action: Action,
-    (bucket, key): (&BucketName, &ObjectKey),
+    version: VersionTarget<'_>,
 ) -> Result<Grant, S3Error> {
-    let version = (bucket, key, op.version());
+    let VersionTarget { bucket, key, .. } = version;
     if new_tags(op).is_some_and(|tags| !tags.is_empty()) {
         check_tagging_allowed(ctx, state, bucket, key)?;
     }
-    let target = (bucket, key, foreign.map_or(op.version(), |it| it.version));
+    let target = VersionTarget::new(bucket, key, foreign.map_or(op.version(), |it| it.version));
     for action in additional_actions(state, op, foreign) {
         authorize_version(handler, ctx, state, action, target).await?;
     }
     if let Some(foreign) = foreign {
         Box::pin(check_effects_not_denied(
-            handler,
-            ctx,
-            state,
-            (op, foreign),
-            target,
+            handler, ctx, state, op, foreign, target,
         ))
         .await?;
         // MinIO's replication policies grant only `s3:DeleteObject`.
@@ -206,18 +224,21 @@ async fn check_effects_not_denied(
     handler: &S3Handler,
     ctx: &RequestContext,
     state: &State,
-    (op, foreign): (&Op, &ForeignRequest),
-    target @ (bucket, key, version): VersionTarget<'_>,
+    op: &Op,
+    foreign: &ForeignRequest,
+    target: VersionTarget<'_>,
 ) -> Result<(), S3Error> {
     let is_delete = matches!(op, Op::DeleteObject(_));
     let mut removes_version = is_delete && !foreign.is_delete_marker;
-    let bucket = state.buckets.get(bucket.as_str());
+    let bucket = state.buckets.get(target.bucket.as_str());
     // With versioning enabled, no ordinary write replaces the null version.
     if let Some(bucket) = bucket.filter(|it| it.versioning == Versioning::Enabled)
-        && version == Some(VersionId::Null)
+        && target.version == Some(VersionId::Null)
         && !matches!(op, Op::CopyObject(_))
     {
-        removes_version |= look_up(handler, bucket.id(), key, version).await?.is_some();
+        removes_version |= look_up(handler, bucket.id(), target.key, target.version)
+            .await?
+            .is_some();
     }
     let sets_tags = foreign.changed.tags.is_some();
     let clears_tags = sets_tags && new_tags(op).is_none_or(TagSet::is_empty);
@@ -271,7 +292,7 @@ pub(crate) async fn authorize_copied_tags(
     set_request_tags(&mut requested, tags);
     let ctx = req.ctx.with_keys(&requested);
     check_tagging_allowed(&ctx, &req.state, &op.bucket, &op.key)?;
-    let target = (&op.bucket, &op.key, None);
+    let target = VersionTarget::new(&op.bucket, &op.key, None);
     authorize_version(handler, &ctx, &req.state, Action::PutObject, target).await?;
     Ok(())
 }
@@ -311,11 +332,11 @@ pub(crate) async fn authorize_version(
     ctx: &RequestContext,
     state: &State,
     action: Action,
-    target @ (bucket, key, version): VersionTarget<'_>,
+    target: VersionTarget<'_>,
 ) -> Result<Grant, S3Error> {
     let (resource, policy_set, extra) =
         prepare_decision(handler, ctx, state, action, target).await?;
-    let existing = state.buckets.get(bucket.as_str());
+    let existing = state.buckets.get(target.bucket.as_str());
     let permit = match ctx.authorize_with(&policy_set, action, resource.clone(), &extra) {
         // `mc` requests the version ID that it has just seen. `s3:GetObject` suffices if that is
         // the current version.
@@ -323,8 +344,9 @@ pub(crate) async fn authorize_version(
             ctx.check_not_denied_by(&policy_set, action, &resource, &extra)?;
             let permit = ctx.authorize_with(&policy_set, Action::GetObject, resource, &extra)?;
             let bucket = existing.ok_or_else(|| error.clone())?;
-            let current = look_up(handler, bucket.id(), key, None).await?;
-            let is_current = current.is_some_and(|found| Some(found.header.version) == version);
+            let current = look_up(handler, bucket.id(), target.key, None).await?;
+            let is_current =
+                current.is_some_and(|found| Some(found.header.version) == target.version);
             is_current.then_some(permit).ok_or(error)?
         }
         permit => permit?,
@@ -356,16 +378,16 @@ async fn prepare_decision(
     ctx: &RequestContext,
     state: &State,
     action: Action,
-    (bucket, key, version): VersionTarget<'_>,
+    target: VersionTarget<'_>,
 ) -> Result<(Resource, PolicySet, ConditionValues), S3Error> {
-    let resource = Resource::Object(bucket.clone(), key.clone());
+    let resource = Resource::Object(target.bucket.clone(), target.key.clone());
     let policy_set = ctx.policy_set(state, &resource)?;
-    let (existing, mut tags) = (state.buckets.get(bucket.as_str()), Vec::new());
+    let (existing, mut tags) = (state.buckets.get(target.bucket.as_str()), Vec::new());
     if let Some(bucket) = existing.filter(|_| policy_set.uses_object_tags()) {
-        let found = look_up(handler, bucket.id(), key, version).await?;
+        let found = look_up(handler, bucket.id(), target.key, target.version).await?;
         tags = found.map_or(tags, |found| found.metadata.tags);
     }
-    let extra = version_conditions(version, &tags);
+    let extra = version_conditions(target.version, &tags);
     for related in action.denied_with() {
         ctx.check_not_denied_by(&policy_set, *related, &resource, &extra)?;
     }
@@ -376,11 +398,11 @@ async fn prepare_decision(
 pub(crate) fn is_allowed_on(
     req: &S3Request,
     action: Action,
-    (bucket, key, version): VersionTarget<'_>,
+    target: VersionTarget<'_>,
     found: &StoredVersion,
 ) -> bool {
-    let resource = Resource::Object(bucket.clone(), key.clone());
-    let extra = version_conditions(version, &found.metadata.tags);
+    let resource = Resource::Object(target.bucket.clone(), target.key.clone());
+    let extra = version_conditions(target.version, &found.metadata.tags);
     let policy_set = req.ctx.policy_set(&req.state, &resource);
     policy_set.is_ok_and(|it| {
         req.ctx

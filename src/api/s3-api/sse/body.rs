@@ -49,9 +49,11 @@ impl<'a, B: Body> EncryptingBody<'a, B> {
     /// is set if the inner body checks `Content-MD5`.
     pub(crate) fn new(
         handler: &'a S3Handler,
-        (object, sse_mode): (ObjectRef<'a>, Option<&'a mut SseMode>),
+        object: ObjectRef<'a>,
+        sse_mode: Option<&'a mut SseMode>,
         body: B,
-        (number, size): (u16, u64),
+        number: u16,
+        size: u64,
         verify_md5: bool,
     ) -> Result<Self, S3Error> {
         let Some(sse_mode) = sse_mode else {
@@ -149,7 +151,8 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
             }
             let Some(piece) = self.body.next().await? else {
                 state.renewal =
-                    prepare_renewal(self.handler, self.object.0, state.sse_mode.new_kind()).await?;
+                    prepare_renewal(self.handler, self.object.bucket, state.sse_mode.new_kind())
+                        .await?;
                 return Ok(None);
             };
             if let Some(md5) = &mut state.md5 {
@@ -183,8 +186,8 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
             return Etag::Md5(md5);
         };
         let scope = EtagContext {
-            bucket: self.object.0,
-            key: self.object.1.as_str(),
+            bucket: self.object.bucket,
+            key: self.object.key.as_str(),
             part: state.run.number,
         };
         self.handler.etag_cipher.encrypt(scope, Etag::Md5(md5))
@@ -210,8 +213,8 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
             let (kind, wrapping_key, salt) = *renewal;
             let context = metadata.encryption_context(
                 self.handler.store.deployment(),
-                self.object.0,
-                self.object.1,
+                self.object.bucket,
+                self.object.key,
             );
             let envelope =
                 Envelope::wrap_key(kind, &wrapping_key, &context, &state.sse_mode.key, salt);
@@ -258,11 +261,12 @@ async fn prepare_renewal(
 /// Replaces a committed version's envelope if its key generation is outdated.
 async fn rewrap(
     handler: &S3Handler,
-    (bucket, key): ObjectRef<'_>,
+    object: ObjectRef<'_>,
     version: VersionId,
     old: &Envelope,
     data_key: &DataKey,
 ) -> Result<(), S3Error> {
+    let ObjectRef { bucket, key } = object;
     use store::Error::{DeleteMarker, NoSuchKey, NoSuchVersion, PreconditionFailed};
     let Some(renewal) = prepare_renewal(handler, bucket, Some(old.kind())).await? else {
         return Ok(());

@@ -34,7 +34,8 @@ impl ReplicationDecryptor {
     /// Returns the data key of an encrypted version, and the name of its SSE-KMS key.
     async fn unwrap_data_key(
         &self,
-        (bucket, key): (BucketId, &ObjectKey),
+        bucket: BucketId,
+        key: &ObjectKey,
         found: &StoredVersion,
         envelope: &[u8],
     ) -> Result<(DataKey, Option<String>), Failure> {
@@ -68,7 +69,7 @@ impl VersionDecryptor for ReplicationDecryptor {
     ) -> BoxFuture<'a, Result<Plaintext, Failure>> {
         Box::pin(async move {
             let (data_key, encryption) = match &found.metadata.envelope {
-                Some(envelope) => Some(self.unwrap_data_key((bucket, key), found, envelope).await?),
+                Some(envelope) => Some(self.unwrap_data_key(bucket, key, found, envelope).await?),
                 None => None,
             }
             .unzip();

@@ -138,7 +138,7 @@ impl FindArgs {
             _ => String::new(),
         };
         let location = location.to_string();
-        let expand = |text: &str| expand_template(text, (&location, &url), entry);
+        let expand = |text: &str| expand_template(text, &location, &url, entry);
         let line = match (&self.exec, &self.print, version_id(entry)) {
             (Some(command), ..) => return execute(command, expand),
             (None, Some(text), _) => expand(text),
@@ -250,7 +250,7 @@ async fn search_roots(session: &Session, folder: &Location) -> Result<Vec<Locati
 
 /// Substitutes placeholders in a single pass, since names may themselves contain braces. Quoted
 /// placeholders such as `{"base"}` produce JSON strings.
-fn expand_template(text: &str, (path, url): (&str, &str), entry: &ListEntry) -> String {
+fn expand_template(text: &str, path: &str, url: &str, entry: &ListEntry) -> String {
     let base = base_name(path);
     let value = |name: &str| {
         Some(match name {
@@ -499,7 +499,7 @@ mod tests {
         let entry = ListEntry::default();
         let for_path = |for_path: &'static str| {
             let entry = &entry;
-            move |text: &str| expand_template(text, (for_path, "link"), entry)
+            move |text: &str| expand_template(text, for_path, "link", entry)
         };
         for (text, path, expected) in [
             (

@@ -110,7 +110,7 @@ impl LsArgs {
                         self.list_mode(),
                         self.depth(),
                     )?;
-                    self.print_listing(session, list, (&folder, &name), total)
+                    self.print_listing(session, list, &folder, &name, total)
                         .await?;
                 } else {
                     let entry = ListEntry {
@@ -135,18 +135,16 @@ impl LsArgs {
                     self.depth(),
                 );
                 return self
-                    .print_listing(session, Listing::Remote(lister), (&url, ""), total)
+                    .print_listing(session, Listing::Remote(lister), &url, "", total)
                     .await;
             }
             _ => {
                 let list = session.list_with_mode(location, self.list_mode(), self.depth())?;
-                return self
-                    .print_listing(session, list, (&folder, ""), total)
-                    .await;
+                return self.print_listing(session, list, &folder, "", total).await;
             }
         };
         entry.name = base_name(&entry.name).to_owned();
-        self.print_versions(session, &[entry], (&url, ""), total)
+        self.print_versions(session, &[entry], &url, "", total)
     }
 
     /// Looks up a path. Returns `None` if it should be listed as a key prefix.
@@ -168,12 +166,13 @@ impl LsArgs {
         }
     }
 
-    /// Prints a listing. `base` holds the listed URL and a prefix to print before each name.
+    /// Prints the listing of `url`. `prefix` is printed before each name.
     async fn print_listing(
         &self,
         session: &Session,
         mut list: Listing,
-        base: (&str, &str),
+        url: &str,
+        prefix: &str,
         total: &mut Total,
     ) -> Result<(), Error> {
         let mut key_versions: Vec<ListEntry> = Vec::new();
@@ -182,12 +181,12 @@ impl LsArgs {
                 .first()
                 .is_some_and(|first| first.name != entry.name)
             {
-                self.print_versions(session, &key_versions, base, total)?;
+                self.print_versions(session, &key_versions, url, prefix, total)?;
                 key_versions.clear();
             }
             key_versions.push(entry);
         }
-        self.print_versions(session, &key_versions, base, total)
+        self.print_versions(session, &key_versions, url, prefix, total)
     }
 
     /// Prints the versions of one key. They are ordered newest first but numbered from the oldest.
@@ -195,7 +194,8 @@ impl LsArgs {
         &self,
         session: &Session,
         key_versions: &[ListEntry],
-        (url, prefix): (&str, &str),
+        url: &str,
+        prefix: &str,
         total: &mut Total,
     ) -> Result<(), Error> {
         for (index, entry) in key_versions.iter().enumerate() {

@@ -326,7 +326,11 @@ async fn print_stat(session: &Session, resource: Resource, name: &str) -> Result
         )
     }));
     let checksums = head.as_deref().map(checksum_fields).unwrap_or_default();
-    lines.extend(checksums.iter().map(checksum_line));
+    lines.extend(
+        checksums
+            .iter()
+            .map(|(name, checksum)| checksum_line(name, checksum)),
+    );
     lines.extend(metadata_lines(&fields));
     let mut record = json!({
         "name": name, "lastModified": s3_types::iso8601(entry.modified), "size": entry.size, "etag": entry.etag, "type": "file", "metadata": fields,
@@ -370,7 +374,7 @@ fn summary_lines(name: &str, entry: &ListEntry, version: Option<&str>) -> Vec<St
     lines
 }
 
-fn checksum_line((name, checksum): (&String, &Value)) -> String {
+fn checksum_line(name: &str, checksum: &Value) -> String {
     let checksum = checksum.as_str().unwrap_or_default();
     format!("Checksum  : {name}:{checksum}")
 }

@@ -154,7 +154,7 @@ impl ShareArgs {
         for target in objects {
             require_object(target)?;
             let share = presign_download(session, target, version, self.expire).await?;
-            let details = self.print_new_share(session, target, &share, ("versionID", version))?;
+            let details = self.print_new_share(session, target, &share, "versionID", version)?;
             shares.insert(share, details);
         }
         Ok(shares)
@@ -182,7 +182,7 @@ impl ShareArgs {
                 .curl_command(&*session.client(&target.alias)?, &alias)
                 .await?;
             let details =
-                self.print_new_share(session, target, &command, ("contentType", content_type))?;
+                self.print_new_share(session, target, &command, "contentType", content_type)?;
             shares.insert(command, details);
         }
         Ok(shares)
@@ -194,7 +194,8 @@ impl ShareArgs {
         session: &Session,
         target: &RemotePath,
         share: &str,
-        (name, value): (&str, Option<&str>),
+        name: &str,
+        value: Option<&str>,
     ) -> Result<Value, Error> {
         let url = session
             .client(&target.alias)?

@@ -271,8 +271,9 @@ impl StandbyCommand {
                 force,
                 timeout,
             } => {
-                let sites = (&open(&pair.primary).await?, &open(&pair.standby).await?);
-                pair.switch(session, sites, *force, *timeout).await?
+                let old = open(&pair.primary).await?;
+                let new = open(&pair.standby).await?;
+                pair.switch(session, &old, &new, *force, *timeout).await?
             }
             Self::Status {
                 wait: false, alias, ..
@@ -409,7 +410,8 @@ impl PairArgs {
     async fn switch(
         &self,
         session: &Session,
-        (old, new): (&Site, &Site),
+        old: &Site,
+        new: &Site,
         force: bool,
         limit: Duration,
     ) -> Result<String, Error> {

@@ -233,7 +233,8 @@ impl Run {
                 self.copier.reporter.report_version(
                     kind,
                     &source.name,
-                    (key, version.map(|it| &*it.id)),
+                    key,
+                    version.map(|it| &*it.id),
                     message,
                 );
             }

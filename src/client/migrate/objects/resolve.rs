@@ -34,8 +34,7 @@ impl Bucket {
                     rank,
                     stale,
                 } => {
-                    let resolve =
-                        self.resolve_missing(phase, pair, (version, *rank), stale.as_ref());
+                    let resolve = self.resolve_missing(phase, pair, version, *rank, stale.as_ref());
                     (version, resolve.await)
                 }
                 Delta::Unconfirmed(version, copy) => {
@@ -93,7 +92,8 @@ impl Bucket {
         &self,
         phase: Phase,
         pair: KeyPair<'_>,
-        (version, rank): (&ListedVersion, u64),
+        version: &ListedVersion,
+        rank: u64,
         stale: Option<&ListedVersion>,
     ) -> Result<(), Error> {
         if let Some(obstacle) = self.context.copier.obstacle(version) {
@@ -137,7 +137,7 @@ impl Bucket {
         {
             return Ok(());
         }
-        self.copy_missing(phase, pair, (version, rank), stale).await
+        self.copy_missing(phase, pair, version, rank, stale).await
     }
 
     fn was_deleted_on_target(
@@ -154,7 +154,8 @@ impl Bucket {
         &self,
         phase: Phase,
         pair: KeyPair<'_>,
-        (version, rank): (&ListedVersion, u64),
+        version: &ListedVersion,
+        rank: u64,
         stale: Option<&ListedVersion>,
     ) -> Result<(), Error> {
         let reporter = &self.context.reporter;
@@ -272,8 +273,9 @@ impl Bucket {
     }
 
     pub(super) fn report(&self, kind: FindingKind, subject: Subject<'_>, message: impl Display) {
+        let (key, id) = subject;
         self.context
             .reporter
-            .report_version(kind, &self.name, subject, message);
+            .report_version(kind, &self.name, key, id, message);
     }
 }

@@ -170,7 +170,8 @@ impl KeyPair<'_> {
         self.copier.reporter.report_version(
             FindingKind::Warning,
             self.source.bucket,
-            (self.source.key, Some(id)),
+            self.source.key,
+            Some(id),
             message,
         );
     }

@@ -385,7 +385,8 @@ pub(super) async fn report_due_versions(
         context.reporter.report_version(
             FindingKind::Warning,
             bucket,
-            (&it.key, it.version_id.as_deref()),
+            &it.key,
+            it.version_id.as_deref(),
             message,
         );
     }

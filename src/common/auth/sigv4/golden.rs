@@ -87,8 +87,14 @@ impl TestRequest {
     }
 
     fn signed(mut self, payload: PayloadHash) -> Self {
-        let target = (self.path.as_str(), self.query.as_str());
-        signer().sign(&self.method, target, &mut self.headers, payload, at(NOW));
+        signer().sign(
+            &self.method,
+            self.path.as_str(),
+            self.query.as_str(),
+            &mut self.headers,
+            payload,
+            at(NOW),
+        );
         self
     }
 
@@ -153,7 +159,7 @@ fn matches_aws_header_examples() {
 #[test]
 fn matches_aws_presigned_example() {
     let host = "examplebucket.s3.amazonaws.com";
-    let query = signer().presign(&Method::GET, ("/test.txt", ""), host, 86_400, at(NOW));
+    let query = signer().presign(&Method::GET, "/test.txt", "", host, 86_400, at(NOW));
     assert_eq!(
         query,
         "X-Amz-Algorithm=AWS4-HMAC-SHA256\
@@ -268,7 +274,7 @@ fn a_wrong_secret_fails_with_every_kind_of_payload() {
         assert_eq!(code, Err(Error::SignatureMismatch), "{payload:?}");
     }
     let mut presigned = new_request("PUT", "/abc/k", &[("host", "h")]);
-    presigned.query = signer().presign(&presigned.method, ("/abc/k", ""), "h", 60, at(NOW));
+    presigned.query = signer().presign(&presigned.method, "/abc/k", "", "h", 60, at(NOW));
     for value in ["STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "x"] {
         let mut presigned = presigned.clone();
         presigned.headers.insert(
@@ -301,7 +307,7 @@ fn a_wrong_secret_fails_with_every_kind_of_payload() {
 fn rejects_unsigned_amz_and_host_headers() {
     let good = new_request("GET", "/abc/k", &[("host", "h")]).signed(empty());
     let mut presigned = new_request("GET", "/abc/k", &[("host", "h")]);
-    presigned.query = signer().presign(&presigned.method, ("/abc/k", ""), "h", 60, at(NOW));
+    presigned.query = signer().presign(&presigned.method, "/abc/k", "", "h", 60, at(NOW));
     for request in [good, presigned] {
         let mut added = request.clone();
         added
@@ -379,7 +385,7 @@ fn rejects_malformed_authorization() {
 
 #[test]
 fn rejects_invalid_presign_parameters() {
-    let query = signer().presign(&Method::GET, ("/abc/k", ""), "h", 60, at(NOW));
+    let query = signer().presign(&Method::GET, "/abc/k", "", "h", 60, at(NOW));
     for (from, to) in [
         ("X-Amz-Expires=60", "X-Amz-Expires=0"),
         ("X-Amz-Expires=60", "X-Amz-Expires=-1"),
@@ -425,8 +431,14 @@ fn session_token_is_signed_in_header_and_query() {
     good.headers
         .insert("x-amz-security-token", HeaderValue::from_static("u"));
     assert_eq!(good.verify().map(|_| ()), Err(Error::SignatureMismatch));
-    let target = ("/abc/k", "X-Amz-Security-Token=t%2Bu");
-    let query = signer().presign(&Method::GET, target, "h", 60, at(NOW));
+    let query = signer().presign(
+        &Method::GET,
+        "/abc/k",
+        "X-Amz-Security-Token=t%2Bu",
+        "h",
+        60,
+        at(NOW),
+    );
     let mut presigned = new_request("GET", &format!("/abc/k?{query}"), &header[..1]);
     assert_eq!(token(&presigned), Ok(Some("t+u".to_owned())));
     assert!(presigned.verify().is_ok());

@@ -75,7 +75,8 @@ impl Signer {
     pub fn sign(
         &mut self,
         method: &Method,
-        (path, query): (&str, &str),
+        path: &str,
+        query: &str,
         headers: &mut HeaderMap,
         payload: PayloadHash,
         now: Timestamp,
@@ -147,7 +148,8 @@ impl Signer {
     pub fn presign(
         &mut self,
         method: &Method,
-        (path, query): (&str, &str),
+        path: &str,
+        query: &str,
         host: &str,
         expires_secs: u64,
         now: Timestamp,

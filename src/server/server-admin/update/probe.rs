@@ -108,7 +108,8 @@ impl Updater {
         let (headers, now) = (request.headers_mut(), self.node.cluster_state.now());
         Signer::new(access_key, SecretKey::new(&root.secret_key), "us-east-1").sign(
             method,
-            (path, ""),
+            path,
+            "",
             headers,
             PayloadHash::Unsigned,
             now,

@@ -30,8 +30,9 @@ pub fn client_config(ca_paths: &[PathBuf]) -> ClientConfig {
 /// Fails if the certificate or key cannot be read or is invalid.
 pub fn client_config_with_cert(
     ca_paths: &[PathBuf],
-    (certificate, key): &(PathBuf, PathBuf),
+    identity_paths: &(PathBuf, PathBuf),
 ) -> io::Result<ClientConfig> {
+    let (certificate, key) = identity_paths;
     let chain = CertificateDer::pem_file_iter(certificate).map_err(io::Error::other)?;
     let chain: Result<Vec<CertificateDer<'static>>, _> = chain.collect();
     let key = PrivateKeyDer::from_pem_file(key).map_err(io::Error::other)?;

@@ -60,7 +60,8 @@ impl Collector {
     /// A node that fails to respond gets no further requests, so it delays the round only once.
     async fn run_round<F: Future<Output = Responses>>(
         &mut self,
-        (buckets, sets): (Vec<u64>, Vec<SetId>),
+        buckets: Vec<u64>,
+        sets: Vec<SetId>,
         mut nodes: Vec<NodeId>,
         query: impl Fn(Vec<NodeId>, DriveUsageRequest) -> F,
         sender: &watch::Sender<UsageSnapshot>,
@@ -126,7 +127,8 @@ impl Collector {
 }
 
 /// Combines what all nodes report about one set.
-fn merge_reports((pool, set): SetId, responses: &Responses) -> Option<SetUsage> {
+fn merge_reports(set_id: SetId, responses: &Responses) -> Option<SetUsage> {
+    let (pool, set) = set_id;
     let reports = responses.values().flat_map(|response| &response.sets);
     let reports = reports.filter(|it| (it.pool, it.set) == (u32::from(pool), u32::from(set)));
     SetUsage::merge(&reports.map(SetUsage::from_proto).collect::<Vec<_>>())
@@ -193,7 +195,8 @@ async fn load_checkpoint(store: &Store, sender: &watch::Sender<UsageSnapshot>) {
 /// Keeps the snapshot current whenever this node is the leader or the only node. Never returns.
 pub fn run_collector(
     cluster_state: Arc<ClusterState>,
-    (topology, store): (Arc<Topology>, Arc<Store>),
+    topology: Arc<Topology>,
+    store: Arc<Store>,
     admin_client: Option<NodeAdminClient>,
     sender: watch::Sender<UsageSnapshot>,
 ) -> BoxFuture<'static, ()> {
@@ -211,9 +214,9 @@ pub fn run_collector(
                 pause += PAUSE_PER_BUCKET * u32::try_from(buckets.len()).unwrap_or(u32::MAX);
                 let client = admin_client.as_ref();
                 let query = |nodes, request| query_nodes(&topology, client, nodes, request);
-                let (scope, peers) = ((buckets, sets), live_peers(client));
+                let peers = live_peers(client);
                 collector
-                    .run_round(scope, peers, query, &sender, cluster_state.now())
+                    .run_round(buckets, sets, peers, query, &sender, cluster_state.now())
                     .await;
             } else {
                 collector = Collector::default();
@@ -283,9 +286,15 @@ mod tests {
                 self.reads.set(self.reads.get() + usize::from(is_read));
                 std::future::ready((0..).zip(reports).map(respond).collect())
             };
-            let scope = (vec![1, 3], vec![(0, 0), (0, 1)]);
             self.collector
-                .run_round(scope, Vec::new(), query, &self.sender, Timestamp::default())
+                .run_round(
+                    vec![1, 3],
+                    vec![(0, 0), (0, 1)],
+                    Vec::new(),
+                    query,
+                    &self.sender,
+                    Timestamp::default(),
+                )
                 .await;
             let snapshot = self.sender.borrow();
             let bytes = snapshot.bytes(BucketId::from_u64(1)).version_bytes;
@@ -343,9 +352,16 @@ mod tests {
         let two_pages: Vec<u64> = (1..).take(COUNTERS_PER_RESPONSE + 1).collect();
         let nodes: Vec<NodeId> = (0..4).map(NodeId::new).collect();
         let sender = watch::Sender::new(UsageSnapshot::default());
-        let (mut collector, scope) = (Collector::default(), (two_pages, Vec::new()));
+        let mut collector = Collector::default();
         collector
-            .run_round(scope, nodes, query, &sender, Timestamp::default())
+            .run_round(
+                two_pages,
+                Vec::new(),
+                nodes,
+                query,
+                &sender,
+                Timestamp::default(),
+            )
             .await;
         assert_eq!(*queried.borrow(), [4, 3, 2]);
         assert!(collector.inputs.is_none(), "the round has to be repeated");

@@ -59,7 +59,8 @@ impl SetUsage {
         })
     }
 
-    pub(super) fn into_proto(self, (pool, set): SetId) -> pb::SetUsage {
+    pub(super) fn into_proto(self, set_id: SetId) -> pb::SetUsage {
+        let (pool, set) = set_id;
         let buckets = self.buckets.into_iter();
         pb::SetUsage {
             pool: pool.into(),

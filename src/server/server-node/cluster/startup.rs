@@ -185,12 +185,7 @@ pub fn start_node<'a>(
         acceptor.unpresented_root.lock().take();
 
         tasks.spawn(admitted_drives::follow(&publisher, &host, &peers));
-        let store = start_store(
-            (acceptor, &host),
-            &publisher,
-            Arc::clone(&peers),
-            &mut tasks,
-        );
+        let store = start_store(acceptor, &host, &publisher, Arc::clone(&peers), &mut tasks);
         admitted_drives::fence_admitted(&store, &cluster_state, &admitted).await;
         let local_drives = topology.local_handles();
         local_drives.for_each(|handle| export_drive(&host, Arc::clone(handle) as _));
@@ -430,7 +425,8 @@ async fn exchange_log_positions(topology: &Arc<Topology>, host: &RpcServer) -> V
 
 /// Opens the store, subscribes it to lease changes and starts accepting forwarded requests.
 fn start_store(
-    (acceptor, host): (&PeerAcceptor, &RpcServer),
+    acceptor: &PeerAcceptor,
+    host: &RpcServer,
     publisher: &StatusPublisher,
     peers: Arc<Peers>,
     tasks: &mut JoinSet<()>,

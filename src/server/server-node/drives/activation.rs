@@ -60,7 +60,7 @@ pub fn readmit<'a>(
             {
                 Ok(_) => {
                     drive.record_admission();
-                    propagate_admission(topology, cluster_state, store, (pool, set)).await;
+                    propagate_admission(topology, cluster_state, store, pool, set).await;
                 }
                 Err(error) => {
                     tracing::error!(%path, %error, "failed to readmit drive; will retry");
@@ -78,7 +78,8 @@ pub(crate) async fn propagate_admission(
     topology: &Topology,
     cluster_state: &ClusterState,
     store: &Store,
-    (pool, set): (u16, u16),
+    pool: u16,
+    set: u16,
 ) {
     if topology.is_single_node() {
         store.admit_drive(pool, set, cluster_state.view().membership_epoch(pool, set));

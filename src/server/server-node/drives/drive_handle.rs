@@ -25,10 +25,11 @@ pub const UNKNOWN_DRIVE_ID: DriveId = DriveId::from_bytes([0; 16]);
 /// Builds the identity of a drive at the given position.
 pub fn identity_at(
     deployment: DeploymentId,
-    (pool, set): (u16, u16),
+    set_id: (u16, u16),
     index: usize,
     drive: DriveId,
 ) -> Identity {
+    let (pool, set) = set_id;
     Identity {
         deployment,
         drive,

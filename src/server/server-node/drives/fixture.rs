@@ -285,13 +285,14 @@ impl TestNode {
     }
 
     pub(crate) async fn assert_content(&self, context: &str, name: &str, expected: &[u8]) {
-        self.assert_version(context, (name, None), expected).await;
+        self.assert_version(context, name, None, expected).await;
     }
 
     async fn assert_version(
         &self,
         context: &str,
-        (name, version): (&str, Option<VersionId>),
+        name: &str,
+        version: Option<VersionId>,
         expected: &[u8],
     ) {
         let found = self.store.find(self.bucket, &key(name), version).await;
@@ -344,9 +345,13 @@ impl TestNode {
             let ListedVersion::Version { header, .. } = entry else {
                 panic!("{context}: {entry:?}");
             };
-            let version = ("versions", Some(header.version));
-            self.assert_version(context, version, &content(size, seed))
-                .await;
+            self.assert_version(
+                context,
+                "versions",
+                Some(header.version),
+                &content(size, seed),
+            )
+            .await;
         }
     }
 

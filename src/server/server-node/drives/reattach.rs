@@ -528,8 +528,14 @@ impl DriveMonitor {
             .cluster_state
             .view()
             .membership_epoch(identity.pool, identity.set);
-        let set_id = (identity.pool, identity.set);
-        propagate_admission(&self.topology, &self.cluster_state, &self.store, set_id).await;
+        propagate_admission(
+            &self.topology,
+            &self.cluster_state,
+            &self.store,
+            identity.pool,
+            identity.set,
+        )
+        .await;
         let fenced = self.store.fence_admitted_drive(drive, membership).await;
         fenced.map_err(to_reason)
     }

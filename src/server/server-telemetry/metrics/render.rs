@@ -146,7 +146,8 @@ fn software(page: &mut Page) {
     page.family(name, GAUGE, "Version of the server.", samples);
 }
 
-fn upload_memory(page: &mut Page, (used, limit): (u64, u64)) {
+fn upload_memory(page: &mut Page, usage: (u64, u64)) {
+    let (used, limit) = usage;
     let help = "Upload buffers in use.";
     page.gauge("sarsen_upload_memory_used_bytes", help, used);
     let help = "Limit of the upload buffers. Uploads wait when it is reached.";

@@ -86,7 +86,8 @@ async fn assign(iam: &Iam, policy: &str) {
 /// Authenticates a request signed with the given secret and session token.
 async fn authenticate(
     iam: &Iam,
-    (name, secret): (&str, SecretKey),
+    name: &str,
+    secret: SecretKey,
     token: Option<&str>,
     now_ms: u64,
 ) -> Result<AuthenticatedRequest, ErrorCode> {
@@ -98,7 +99,7 @@ async fn authenticate(
         headers.insert("x-amz-security-token", token);
     }
     let mut signer = Signer::new(AccessKey::parse(name).unwrap(), secret, "us-east-1");
-    signer.sign(&method, ("/", ""), &mut headers, PayloadHash::Unsigned, now);
+    signer.sign(&method, "/", "", &mut headers, PayloadHash::Unsigned, now);
     let view = RequestView {
         method: &method,
         path: "/",
@@ -113,7 +114,7 @@ async fn authenticate(
 /// Authenticates and authorizes a ListBuckets request by `name` at `now_ms`.
 async fn authorize_list_buckets(iam: &Iam, name: &str, now_ms: u64) -> Result<Permit, ErrorCode> {
     let secret = SecretKey::new(credential(name).secret_key);
-    let authenticated = authenticate(iam, (name, secret), None, now_ms).await?;
+    let authenticated = authenticate(iam, name, secret, None, now_ms).await?;
     let ctx = iam.request_context(&authenticated, ConditionValues::default);
     let permit = ctx.authorize(
         &authenticated.state,
@@ -127,9 +128,7 @@ async fn authorize_list_buckets(iam: &Iam, name: &str, now_ms: u64) -> Result<Pe
 async fn a_loop_of_slow_decisions_lets_other_tasks_run() {
     let iam = new_iam().await;
     let secret = SecretKey::new(credential("eve").secret_key);
-    let authenticated = authenticate(&iam, ("eve", secret), None, NOW)
-        .await
-        .unwrap();
+    let authenticated = authenticate(&iam, "eve", secret, None, NOW).await.unwrap();
     let ctx = iam.request_context(&authenticated, ConditionValues::default);
     let other = tokio::spawn(async {});
     for _ in 0..10 {

@@ -129,7 +129,7 @@ async fn request_context(iam: &Iam) -> RequestContext {
     headers.insert("host", HeaderValue::from_static("a"));
     let key = AccessKey::parse(USER).expect("a key");
     let mut signer = Signer::new(key, SecretKey::new(SECRET), "us-east-1");
-    signer.sign(&method, ("/", ""), &mut headers, PayloadHash::Unsigned, now);
+    signer.sign(&method, "/", "", &mut headers, PayloadHash::Unsigned, now);
     let view = RequestView {
         method: &method,
         path: "/",

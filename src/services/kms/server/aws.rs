@@ -92,13 +92,7 @@ impl Aws {
         let (id, secret) = (credentials.access_key, credentials.secret_key);
         let mut signer = Signer::for_service(id, secret, &self.config.region, self.service);
         let hash = PayloadHash::Sha256(sha256(&request.body));
-        signer.sign(
-            &request.method,
-            ("/", ""),
-            &mut request.headers,
-            hash,
-            now(),
-        );
+        signer.sign(&request.method, "/", "", &mut request.headers, hash, now());
         request
     }
 }

@@ -136,13 +136,7 @@ impl CopiedSettings {
                     .and_then(Bucket::standby_target)
                     .is_none() =>
             {
-                prepare_bucket(
-                    (name, bucket),
-                    copier,
-                    site,
-                    cluster_state.now().as_millis(),
-                )
-                .await?
+                prepare_bucket(name, bucket, copier, site, cluster_state.now().as_millis()).await?
             }
             (Scope::Bucket(name), _) => (copier.copy_bucket(name).await?, None),
             (Scope::ExtraBuckets, _) => (find_extra_buckets(copier, cluster_state).await?, None),
@@ -208,7 +202,8 @@ async fn find_extra_buckets(
 
 /// Creates a bucket on the standby. Returns the exceptions, and the change that attaches it.
 async fn prepare_bucket(
-    (name, bucket): (&str, &Bucket),
+    name: &str,
+    bucket: &Bucket,
     copier: &SettingsCopier,
     site: &StandbySite,
     now_ms: u64,

@@ -72,6 +72,15 @@ struct ReplayedRecord {
     has_earlier: bool,
 }
 
+/// The files of a drive, which recovery passes on to the engine.
+struct OpenedFiles {
+    root: DriveRoot,
+    shards: Arc<ShardFiles>,
+    segments: Segments,
+    reserve: SpaceReserve,
+    runs: Vec<Arc<Run>>,
+}
+
 /// Opens the drive at `path`.
 pub(super) fn open(
     path: &Path,
@@ -136,9 +145,14 @@ pub(super) fn open(
     let active = prepare_active_segment(&segments, &reserve, replayed, writable).map_err(io)?;
     open_damaged_segments(&segments, &manifest, &ids).map_err(io)?;
     state.update_live_bytes(&segments);
-    let log = (segments, reserve);
-    let shared =
-        Arc::new(state.build_shared(expected, options, root, shards, log, opened_runs, end));
+    let files = OpenedFiles {
+        root,
+        shards,
+        segments,
+        reserve,
+        runs: opened_runs,
+    };
+    let shared = Arc::new(state.build_shared(expected, options, files, end));
     shared.discard_summaries_if_log_lost(&manifest);
     let is_damaged = damage.is_some();
     shared.tasks.with_state(|tasks| tasks.damaged = is_damaged);
@@ -538,33 +552,26 @@ impl RecoveryState {
     }
 
     /// Builds the state that the drive's threads share.
-    #[expect(
-        clippy::too_many_arguments,
-        reason = "each argument is a component of `EngineState`"
-    )]
     fn build_shared(
         &mut self,
         identity: &Identity,
         options: &Options,
-        root: DriveRoot,
-        shards: Arc<ShardFiles>,
-        (segments, reserve): (Segments, SpaceReserve),
-        runs: Vec<Arc<Run>>,
+        files: OpenedFiles,
         end: LogPosition,
     ) -> EngineState {
-        let writable = is_writable(&root, options);
+        let writable = is_writable(&files.root, options);
         let active = Arc::new(RwLock::new(std::mem::take(&mut self.table)));
         let tree = Tree {
             active,
             frozen: Vec::new(),
-            runs,
+            runs: files.runs,
         };
         EngineState {
             drive: identity.drive,
-            root,
-            shards,
-            segments: Arc::new(segments),
-            reserve,
+            root: files.root,
+            shards: files.shards,
+            segments: Arc::new(files.segments),
+            reserve: files.reserve,
             tree: RwLock::new(Arc::new(tree)),
             summaries: super::summaries::RunSummaries::default(),
             run_keys: self.run_keys.clone(),

@@ -446,7 +446,8 @@ fn fan_out(data: DataId) -> u8 {
     first
 }
 
-fn file_name((data, generation): ShardFileId) -> String {
+fn file_name(id: ShardFileId) -> String {
+    let (data, generation) = id;
     format!("{data}.{generation}")
 }
 

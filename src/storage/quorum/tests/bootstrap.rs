@@ -162,7 +162,8 @@ impl Simulation {
         self.in_flight.extend(packets);
     }
 
-    fn deliver(&mut self, (from, to, message): (usize, usize, Message)) {
+    fn deliver(&mut self, packet: (usize, usize, Message)) {
+        let (from, to, message) = packet;
         match message {
             Message::Request(request) => {
                 let response = self.handle_request(to, &request);

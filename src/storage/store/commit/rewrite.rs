@@ -72,7 +72,7 @@ pub(crate) async fn recommit(
         let record = fetch_record(set, record_key, slot, header).await?;
         set.reuse_shards(key_ref, &record).await?
     } else {
-        rebuild_payload(set, &key_ref, header, (sources, all), None).await?
+        rebuild_payload(set, &key_ref, header, sources, all, None).await?
     };
     commit(payload).await?;
     Ok(())
@@ -149,7 +149,8 @@ pub(crate) async fn rebuild_payload(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
     header: &RecordHeader,
-    (sources, stale): (DriveMask, DriveMask),
+    sources: DriveMask,
+    stale: DriveMask,
     budget: Option<&BufferBudget>,
 ) -> Result<CommitPayload, Error> {
     if header.kind == RecordKind::Tombstone {
@@ -174,9 +175,8 @@ pub(crate) async fn rebuild_payload(
         DataLocation::File => {
             let (present, targets) = (stale.intersection(sources), stale.without(sources));
             let extent = first_extent(&record)?;
-            ready = present.union(
-                rebuild_shard_files(set, key_ref, &extent, (sources, targets), budget).await?,
-            );
+            ready = present
+                .union(rebuild_shard_files(set, key_ref, &extent, sources, targets, budget).await?);
         }
         DataLocation::None | DataLocation::Parts => {}
     }
@@ -236,7 +236,8 @@ pub(crate) async fn rebuild_shard_files(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
     extent: &Extent,
-    (sources, targets): (DriveMask, DriveMask),
+    sources: DriveMask,
+    targets: DriveMask,
     budget: Option<&BufferBudget>,
 ) -> Result<DriveMask, Error> {
     let mut shards = set.extent_reader(&key_ref.record_key, key_ref.slot, extent);
@@ -318,7 +319,7 @@ impl ErasureSet {
         }
         self.check_committable(update, all)?;
         let stale = all.without(present);
-        let mut payload = rebuild_payload(self, &key_ref, header, (present, stale), None).await?;
+        let mut payload = rebuild_payload(self, &key_ref, header, present, stale, None).await?;
         payload.ready = payload.ready.union(present);
         Ok(payload)
     }

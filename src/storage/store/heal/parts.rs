@@ -87,7 +87,7 @@ impl HealTarget<'_> {
                     }
                     let budget = Some(&set.repair_budget);
                     let rebuilt =
-                        rebuild_shard_files(set, key_ref, extent, (sources, stale), budget).await?;
+                        rebuild_shard_files(set, key_ref, extent, sources, stale, budget).await?;
                     ready = ready.union(rebuilt);
                     incomplete = incomplete.union(stale.without(rebuilt));
                 }

@@ -210,8 +210,10 @@ impl HealScan {
     /// scan.
     pub(crate) fn new(
         deployment: DeploymentId,
-        (sets, required_sets): (&[Arc<ErasureSet>], HashSet<usize>),
-        (coverage, queue): (&Arc<ScanCoverage>, &Arc<DurableQueue>),
+        sets: &[Arc<ErasureSet>],
+        required_sets: HashSet<usize>,
+        coverage: &Arc<ScanCoverage>,
+        queue: &Arc<DurableQueue>,
         depth: HealDepth,
         position: Option<&[u8]>,
     ) -> Self {
@@ -554,7 +556,7 @@ impl HealScan {
         let healing = heal(set, record_key, *slot, self.depth, HealMode::Repair);
         let tracked = set
             .under_replicated
-            .track_heal((record_key, set.len()), healing);
+            .track_heal(record_key, set.len(), healing);
         (Some(*slot), tracked.await)
     }
 

@@ -219,9 +219,10 @@ impl SetScan {
     fn accept_page(
         &mut self,
         in_flight: &mut Vec<PageRequest>,
-        (cursor_index, drive_index): PageRequest,
+        page_request: PageRequest,
         page: ScanPage,
     ) {
+        let (cursor_index, drive_index) = page_request;
         if let Some(cursor) = self.cursors.get_mut(cursor_index) {
             *cursor = Cursor {
                 drive_index,

@@ -50,6 +50,16 @@ impl DeleteParams {
     }
 }
 
+/// A deletion that is ready to be committed.
+struct Deletion<'a> {
+    /// The delete marker or tombstone to write.
+    header: RecordHeader,
+    /// The version that the request selects, and the drives' responses that list it.
+    selected: Option<(&'a RecordHeader, &'a DriveResponses)>,
+    /// The key's current version after the deletion.
+    current: &'a CurrentVersion,
+}
+
 impl ErasureSet {
     /// Deletes an object or one of its versions.
     ///
@@ -110,8 +120,14 @@ impl ErasureSet {
         };
         let was_marker = current.is_some_and(|current| current.kind == RecordKind::DeleteMarker);
         let selected = current.as_ref().map(|it| (it, &recovered.responses));
-        let commit = self.commit_deletion(loc, (guard, lease), header, selected, (delete, &after));
-        let header = commit.await?;
+        let deletion = Deletion {
+            header,
+            selected,
+            current: &after,
+        };
+        let header = self
+            .commit_deletion(loc, guard, lease, delete, deletion)
+            .await?;
         Ok(match header.kind {
             RecordKind::DeleteMarker => DeleteOutput {
                 version: Some(header.version),
@@ -161,7 +177,7 @@ impl ErasureSet {
             && history.current().is_none()
         {
             (recovered, confirmed) = self
-                .confirm_absent(guard, loc, (id, delete.versioning), recovered)
+                .confirm_absent(guard, loc, id, delete.versioning, recovered)
                 .await?;
         }
         if let Preconditions::ForeignRemoval(removal) = &delete.preconditions
@@ -176,15 +192,20 @@ impl ErasureSet {
         Ok((delete, recovered, confirmed))
     }
 
-    /// Commits a delete marker, or the tombstone of the `selected` version, with its queue entries.
+    /// Commits a delete marker, or the tombstone of the selected version, with its queue entries.
     async fn commit_deletion(
         self: &Arc<Self>,
         loc: &KeyLocation,
-        (guard, lease): (KeyGuard, Lease),
-        header: RecordHeader,
-        selected: Option<(&RecordHeader, &DriveResponses)>,
-        (delete, current): (&DeleteParams, &CurrentVersion),
+        guard: KeyGuard,
+        lease: Lease,
+        delete: &DeleteParams,
+        deletion: Deletion<'_>,
     ) -> Result<RecordHeader, Error> {
+        let Deletion {
+            header,
+            selected,
+            current,
+        } = deletion;
         let removed = selected.filter(|_| header.kind == RecordKind::Tombstone);
         let mut metadata = None;
         if let Some((removed, responses)) = removed
@@ -254,7 +275,8 @@ impl ErasureSet {
         self: &Arc<Self>,
         guard: &KeyGuard,
         loc: &KeyLocation,
-        (id, versioning): (VersionId, Versioning),
+        id: VersionId,
+        versioning: Versioning,
         recovered: RecoveredKey,
     ) -> Result<(RecoveredKey, bool), Error> {
         let (record_key, slot) = (&loc.record_key, loc.slot);

@@ -94,7 +94,7 @@ impl ErasureSet {
             false => lease,
         };
         let header = self
-            .commit_staged(guard, lease, payload, (&change, content))
+            .commit_staged(guard, lease, payload, &change, content)
             .await?;
         Ok(PutOutput {
             version: header.version,
@@ -110,7 +110,8 @@ impl ErasureSet {
         guard: KeyGuard,
         lease: Lease,
         payload: CommitPayload,
-        (change, content): (&WriteParams<'_>, &StagedData),
+        change: &WriteParams<'_>,
+        content: &StagedData,
     ) -> Result<RecordHeader, Error> {
         let source = match payload.record_key.space() {
             KeySpace::Objects => EntrySource::Change(ChangeSource {

@@ -231,7 +231,7 @@ impl DurableQueue {
         }
         let mut copied = lacking;
         for ids in incomplete.chunks(BODIES_PER_REQUEST) {
-            copied = copy_entries(set, ids, (set, lease), copied).await?;
+            copied = copy_entries(set, ids, set, lease, copied).await?;
         }
         self.move_entries(set, lease, outgoing).await?;
         // A new grant empties the backlog, which invalidates the checks above.
@@ -273,7 +273,7 @@ impl DurableQueue {
             let home_lease = home_lease.filter(|it| it.epoch == lease.epoch)?;
             for ids in ids.chunks(BODIES_PER_REQUEST) {
                 let all = DriveMask::all(home.len());
-                let copied = copy_entries(source, ids, (home, home_lease), all).await?;
+                let copied = copy_entries(source, ids, home, home_lease, all).await?;
                 for id in ids {
                     // It may have been delivered, and removed from its home, before it arrived.
                     self.remove_if_obsolete(home, lease, *id);
@@ -302,7 +302,8 @@ impl DurableQueue {
 async fn copy_entries(
     from: &ErasureSet,
     ids: &[QueueEntryId],
-    (to, lease): (&ErasureSet, Lease),
+    to: &ErasureSet,
+    lease: Lease,
     drives: DriveMask,
 ) -> Option<DriveMask> {
     let (mut ids, mut bodies) = (ids.to_vec(), BTreeMap::new());

@@ -108,7 +108,7 @@ impl ErasureSet {
             };
             match next.ok_or(Error::Unavailable(Cause::ReadQuorum))? {
                 (drive_index, role, Ok(records)) => {
-                    self.add_response(request, &mut responses, (drive_index, role), records);
+                    self.add_response(request, &mut responses, drive_index, role, records);
                 }
                 (_, _, Err(drive::Error::Fenced { .. })) => return Err(FENCED),
                 (drive_index, _, Err(error)) => {
@@ -132,7 +132,7 @@ impl ErasureSet {
         while lacks_data(&decided, &responses) {
             match timeout(HEDGE_DELAY, requests.running.next()).await {
                 Ok(Some((drive_index, role, Ok(records)))) => {
-                    self.add_response(request, &mut responses, (drive_index, role), records);
+                    self.add_response(request, &mut responses, drive_index, role, records);
                 }
                 Ok(_) => break,
                 Err(_) => {

@@ -123,7 +123,8 @@ impl UnderReplicated {
     /// set.
     pub(crate) async fn track_heal(
         &self,
-        (record_key, drives): (&Arc<RecordKey>, usize),
+        record_key: &Arc<RecordKey>,
+        drives: usize,
         heal: impl Future<Output = Result<KeyHealReport, Error>>,
     ) -> Result<KeyHealReport, Error> {
         let before = self.0.lock().entries.get(record_key).copied();

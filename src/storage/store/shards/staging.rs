@@ -135,7 +135,7 @@ impl ErasureSet {
             (Some(encoded), DriveMask::all(self.len()))
         } else {
             extent.data_location = DataLocation::File;
-            let (ready, md5, crc) = self.stage_files(loc, (&extent, class), &key, body).await?;
+            let (ready, md5, crc) = self.stage_files(loc, &extent, class, &key, body).await?;
             (extent.md5, extent.crc) = (md5, crc);
             (None, ready)
         };
@@ -190,7 +190,8 @@ impl ErasureSet {
     async fn stage_files<B: Body>(
         self: &Arc<Self>,
         loc: &KeyLocation,
-        (extent, class): (&Extent, StorageClass),
+        extent: &Extent,
+        class: StorageClass,
         key: &ShardKey,
         body: &mut B,
     ) -> Result<(DriveMask, [u8; 16], u64), WriteError<B::Error>> {

@@ -244,7 +244,7 @@ impl<'a> Expirer<'a> {
             evaluation.versioning = Versioning::Suspended;
         }
         let responses = DriveResponses::new(set.len());
-        let actions = set.due_actions((&loc, key.as_str()), &headers, &responses, &evaluation);
+        let actions = set.due_actions(&loc, key.as_str(), &headers, &responses, &evaluation);
         let actions = actions.await?.into_iter().filter_map(|action| {
             Some(DueAction {
                 kind: action.kind,

@@ -202,8 +202,10 @@ impl<'a> Healer<'a> {
         let needed = used.iter().map(|set| set.number).collect();
         HealScan::new(
             self.store.deployment,
-            (&self.store.sets, needed),
-            (&self.store.scan_coverage, &self.store.queue),
+            &self.store.sets,
+            needed,
+            &self.store.scan_coverage,
+            &self.store.queue,
             depth,
             position,
         )
@@ -475,6 +477,6 @@ async fn heal_queued(
     let loc = KeyLocation::without_rotation(Arc::clone(record_key), slot);
     let heal = heal_on_leaseholder(set, &loc, depth, HealMode::Repair);
     set.under_replicated
-        .track_heal((record_key, set.len()), heal)
+        .track_heal(record_key, set.len(), heal)
         .await
 }

@@ -210,10 +210,11 @@ fn may_read(policy: &AppliedPolicy, ctx: &AdminContext) -> bool {
 
 /// Describes the statements of a policy. Of an unreadable policy, reveals only that it decided.
 fn describe_policy(
-    (policy, traces): PolicyTrace<'_>,
+    policy_trace: PolicyTrace<'_>,
     reason: DecisionReason,
     ctx: &AdminContext,
 ) -> Vec<StatementResult> {
+    let (policy, traces) = policy_trace;
     let text = policy.text(&ctx.state).filter(|_| may_read(policy, ctx));
     let document = text.map(|text| policy_json(&text));
     let source = match policy.source {

@@ -188,7 +188,7 @@ impl KeyInfoArgs {
                     .query("accessKey", name)
                     .read_encrypted_document()
             };
-            let response = match request(path).await {
+            let (info, record) = match request(path).await {
                 // Older MinIO releases only have a separate route for each key type.
                 Err(error) if error.code() == "XMinioAdminVersionMismatch" => {
                     match request(SERVICE_ACCOUNT_INFO).await {
@@ -198,7 +198,7 @@ impl KeyInfoArgs {
                 }
                 response => response,
             }?;
-            self.print(session, name, response)?;
+            self.print(session, name, info, record)?;
         }
         Ok(())
     }
@@ -207,7 +207,8 @@ impl KeyInfoArgs {
         &self,
         session: &Session,
         name: &str,
-        (info, mut record): (AccessKeyInfo, Value),
+        info: AccessKeyInfo,
+        mut record: Value,
     ) -> Result<(), Error> {
         record["accessKey"] = name.into();
         record["provider"] = info.user_provider.into();

@@ -234,11 +234,17 @@ async fn check_history(history: Vec<Step>) {
     for step in history {
         apply_step(&iam, step.clone(), &mut children).await;
         let own = SecretKey::new(credential("eve").secret_key);
-        let eve = authenticate(&iam, ("eve", own), None, NOW).await;
+        let eve = authenticate(&iam, "eve", own, None, NOW).await;
         let owner_allowed = decisions(&iam, &eve);
         for derived in &children {
-            let signer = (derived.name.as_str(), derived.secret.clone());
-            let child = authenticate(&iam, signer, derived.token.as_deref(), NOW).await;
+            let child = authenticate(
+                &iam,
+                derived.name.as_str(),
+                derived.secret.clone(),
+                derived.token.as_deref(),
+                NOW,
+            )
+            .await;
             assert_eq!(child.is_ok(), derived.is_valid && eve.is_ok(), "{step:?}");
             let expected = match (&child, &eve) {
                 (Ok(_), Ok(eve)) => allowed_by_policy(&eve.identity, derived.policy.as_deref()),
@@ -284,8 +290,15 @@ async fn sessions_survive_signing_key_rotation() {
     assert!(key_id(&old) == first && key_id(&new) > first);
     for child in [&old, &new] {
         let try_auth = async |token: &str| {
-            let signer = (child.name.as_str(), child.secret.clone());
-            authenticate(&iam, signer, Some(token), NOW).await.map(drop)
+            authenticate(
+                &iam,
+                child.name.as_str(),
+                child.secret.clone(),
+                Some(token),
+                NOW,
+            )
+            .await
+            .map(drop)
         };
         let token = child.token.as_ref().unwrap();
         assert_eq!(try_auth(token).await, Ok(()));
@@ -302,7 +315,7 @@ async fn session_token_requires_matching_key_and_secret() {
     let one = create_session(&iam, Owner::Root, None).await;
     let other = create_session(&iam, Owner::User("eve".to_owned()), None).await;
     let try_auth = async |name: &str, secret: &SecretKey, token: Option<&str>, now_ms| {
-        let authenticated = authenticate(&iam, (name, secret.clone()), token, now_ms).await;
+        let authenticated = authenticate(&iam, name, secret.clone(), token, now_ms).await;
         authenticated.map(|authenticated| authenticated.uses_primary_key())
     };
     let (name, own) = (&one.name, SecretKey::new("secret of eve"));
@@ -349,14 +362,19 @@ async fn federated_user_has_only_their_own_policies() {
         let owner = Owner::Federated(name.to_owned(), policies.collect());
         let label = format!("{owner:?}");
         let session = create_session(&iam, owner, None).await;
-        let signer = (session.name.as_str(), session.secret);
         for (providers, allowed) in [
             (["openid", "eve"], allowed),
             (["openid-staff", "tls"], [false; 5]),
         ] {
             iam.set_enabled_providers(providers.map(str::to_owned).into());
-            let authenticated =
-                authenticate(&iam, signer.clone(), session.token.as_deref(), NOW).await;
+            let authenticated = authenticate(
+                &iam,
+                &session.name,
+                session.secret.clone(),
+                session.token.as_deref(),
+                NOW,
+            )
+            .await;
             assert_eq!(
                 decisions(&iam, &authenticated),
                 allowed,
@@ -370,8 +388,14 @@ async fn federated_user_has_only_their_own_policies() {
 async fn reauthentication_fails_after_session_expiry() {
     let iam = new_iam().await;
     let session = create_session(&iam, Owner::Root, None).await;
-    let signer = (session.name.as_str(), session.secret);
-    let authenticated = authenticate(&iam, signer, session.token.as_deref(), NOW).await;
+    let authenticated = authenticate(
+        &iam,
+        session.name.as_str(),
+        session.secret,
+        session.token.as_deref(),
+        NOW,
+    )
+    .await;
     let ctx = iam.request_context(&authenticated.unwrap(), ConditionValues::default);
     for (now_ms, expected) in [(NOW, Ok(())), (NOW + 1, Err(ExpiredToken))] {
         let again = iam.reauthenticate(&ctx, Timestamp::from_millis(now_ms));

@@ -17,9 +17,11 @@ type CopyCount = (usize, usize);
 fn build_responses(
     header: RecordHeader,
     committed: bool,
-    (voter_copies, voters): CopyCount,
-    (rebuild_copies, rebuilding): CopyCount,
+    on_voters: CopyCount,
+    on_rebuilding: CopyCount,
 ) -> QuorumResponses {
+    let (rebuild_copies, rebuilding) = on_rebuilding;
+    let (voter_copies, voters) = on_voters;
     let records = vec![ReplicaRecord { header, committed }];
     let mut responses = QuorumResponses::new(header.geometry.drives());
     for drive_index in 0..voters {

@@ -286,7 +286,8 @@ fn common_prefix<'a>(request: &UploadsRequest, key: &'a str) -> Option<&'a str> 
     key.get(..end)
 }
 
-async fn load_entry((name, upload): ScannedEntry) -> Result<ListedUpload, Error> {
+async fn load_entry(scanned: ScannedEntry) -> Result<ListedUpload, Error> {
+    let (name, upload) = scanned;
     let Some((header, upload_loc, set)) = upload else {
         return Ok(ListedUpload::Prefix(name));
     };

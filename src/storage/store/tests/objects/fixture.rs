@@ -344,9 +344,10 @@ pub(crate) async fn headers(drive: &MemoryDrive, name: &str) -> Vec<RecordHeader
 pub(crate) fn flip_bit(
     drive: &MemoryDrive,
     name: &str,
-    (created_seq, seq, data): (SequenceNumber, SequenceNumber, DataId),
+    id: (SequenceNumber, SequenceNumber, DataId),
     offset: usize,
 ) -> bool {
+    let (created_seq, seq, data) = id;
     drive.corrupt_inline(&record_key(name), created_seq, seq, offset)
         || drive.corrupt_shard(data, offset)
 }

@@ -50,10 +50,10 @@ struct Target {
 
 impl Target {
     fn new(name: &str, is_up: bool) -> Arc<Self> {
-        Self::with_limit(name, is_up, (u64::MAX, WhenFull::Refuse))
+        Self::with_limit(name, is_up, u64::MAX, WhenFull::Refuse)
     }
 
-    fn with_limit(name: &str, is_up: bool, (entries_max, when_full): (u64, WhenFull)) -> Arc<Self> {
+    fn with_limit(name: &str, is_up: bool, entries_max: u64, when_full: WhenFull) -> Arc<Self> {
         Arc::new(Self {
             id: TargetId::from_name(name),
             limit: BacklogLimit {
@@ -449,7 +449,7 @@ async fn entry_follows_a_write_that_is_reencoded_for_the_remaining_drives() {
 #[tokio::test(start_paused = true)]
 async fn full_backlog_refuses_writes_but_not_deletes() {
     let fixture = Fixture::new(2, 2);
-    let target = Target::with_limit("a", false, (2, WhenFull::Refuse));
+    let target = Target::with_limit("a", false, 2, WhenFull::Refuse);
     let store = start(fixture.store(1), &[&target]);
     put(&store, "a", b"").await;
     put(&store, "b", b"").await;
@@ -471,7 +471,7 @@ async fn full_backlog_refuses_writes_but_not_deletes() {
 #[tokio::test(start_paused = true)]
 async fn overflow_is_counted_and_reported_even_by_the_next_leaseholder() {
     let fixture = Fixture::new(2, 2);
-    let target = Target::with_limit("a", false, (1, WhenFull::Drop));
+    let target = Target::with_limit("a", false, 1, WhenFull::Drop);
     let store = start(fixture.store(1), &[&target]);
     for _ in 0..20 {
         put(&store, "k", b"1").await;
@@ -670,7 +670,7 @@ async fn manage(
 #[tokio::test(start_paused = true)]
 async fn owners_keep_separate_limits_under_the_next_lease() {
     let fixture = Fixture::new(2, 2);
-    let target = Target::with_limit("a", false, (1, WhenFull::Refuse));
+    let target = Target::with_limit("a", false, 1, WhenFull::Refuse);
     put(&start(fixture.store(1), &[&target]), "ann/1", b"").await;
     fixture.crash();
     let store = start(fixture.store(2), &[&target]);
@@ -683,7 +683,7 @@ async fn owners_keep_separate_limits_under_the_next_lease() {
 #[tokio::test(start_paused = true)]
 async fn dead_letters_unblock_their_key_are_bounded_and_survive_a_rebuild() {
     let fixture = Fixture::new(2, 2);
-    let target = Target::with_limit("a", true, (2, WhenFull::Refuse));
+    let target = Target::with_limit("a", true, 2, WhenFull::Refuse);
     let store = start(fixture.store(1), &[&target]);
     put(&store, "bad/1", b"").await;
     put(&store, "bad/1", b"1").await;
