@@ -41,5 +41,4 @@ mod sse;
 mod tags;
 mod upload;
 
-pub use output::format_size;
 pub use run::{command_summary, is_client_command, run};

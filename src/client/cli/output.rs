@@ -5,6 +5,7 @@ use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
 
 use serde_json::Value;
 use types::Timestamp;
+pub(crate) use types::format_size;
 
 use crate::error::Error;
 
@@ -72,28 +73,6 @@ impl Output {
     }
 }
 
-/// Formats a byte count in binary units, such as `825KiB` or `1.5MiB`.
-pub fn format_size(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-    if bytes < 1024 {
-        return format!("{bytes}B");
-    }
-    // Count in integer tenths to avoid floating-point rounding artifacts.
-    let mut tenths = u128::from(bytes) * 10;
-    let mut unit = "B";
-    for next in UNITS {
-        if tenths < 10_235 {
-            break;
-        }
-        tenths = (tenths + 512) / 1024;
-        unit = next;
-    }
-    match (tenths / 10, tenths % 10) {
-        (whole, fraction) if whole < 10 && fraction > 0 => format!("{whole}.{fraction}{unit}"),
-        (whole, fraction) => format!("{}{unit}", whole + fraction / 5),
-    }
-}
-
 /// Formats a timestamp as `2026-12-18 17:03:14 UTC`.
 pub(crate) fn format_time(timestamp: Timestamp) -> String {
     timestamp.to_utc().strftime("%F %T UTC").to_string()
@@ -122,23 +101,6 @@ pub(crate) fn format_table<const N: usize>(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn formats_sizes_in_binary_units() {
-        let table = [
-            (0, "0B"),
-            (1023, "1023B"),
-            (1024, "1KiB"),
-            (1536, "1.5KiB"),
-            (844_800, "825KiB"),
-            (20 << 20, "20MiB"),
-            ((1 << 30) - 1, "1GiB"),
-            (u64::MAX, "16EiB"),
-        ];
-        for (bytes, text) in table {
-            assert_eq!(format_size(bytes), text, "{bytes}");
-        }
-    }
 
     #[test]
     fn formats_times_truncated_to_seconds() {

@@ -104,7 +104,7 @@ pub fn run(arguments: &[OsString], env_vars: &BTreeMap<String, String>) -> ExitC
 /// Returns whether a boolean environment variable is enabled.
 fn env_flag(env_vars: &BTreeMap<String, String>, name: &str) -> bool {
     let value = env_vars.get(name).map(String::as_str);
-    matches!(value, Some("1" | "on" | "true" | "yes"))
+    value.and_then(types::parse_bool).unwrap_or(false)
 }
 
 fn output_options(Cli { command, global }: &Cli, env_vars: &BTreeMap<String, String>) -> Output {

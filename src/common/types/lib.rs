@@ -30,6 +30,7 @@ mod record;
 mod request;
 mod sequence;
 mod time;
+mod units;
 mod usage;
 mod write_set;
 
@@ -46,5 +47,6 @@ pub use record::{DataLocation, Etag, RecordHeader, RecordKind, StorageClass};
 pub use request::RequestId;
 pub use sequence::{BucketId, Epoch, SequenceNumber, Slot, VersionId};
 pub use time::{NanoTimestamp, Timestamp, parse_duration};
+pub use units::{format_size, parse_bool, parse_size};
 pub use usage::{BucketUsage, QuotaCharge};
 pub use write_set::WriteSet;

@@ -89,7 +89,10 @@ fn describe_loss(node: &LocalNode, pool: u16, snapshot: &UsageSnapshot) -> Strin
         .into_iter();
     for bucket in usage.flat_map(|usage| usage.buckets) {
         let (name, objects) = (bucket.name, bucket.usage.objects);
-        let (lost, bytes) = (share(objects), cli::format_size(share(bucket.usage.bytes)));
+        let (lost, bytes) = (
+            share(objects),
+            types::format_size(share(bucket.usage.bytes)),
+        );
         if objects > 0 {
             lines.push(format!(
                 "  {name}: about {lost} of {objects} objects ({bytes}), by the last count"
@@ -161,8 +164,8 @@ fn describe_transfer(node: &LocalNode, pools: &Pools, pool: u16) -> Option<Strin
         .checked_div(moved.elapsed_ms())?;
     let (objects, bytes, rate) = (
         moved.objects,
-        cli::format_size(moved.bytes),
-        cli::format_size(rate),
+        types::format_size(moved.bytes),
+        types::format_size(rate),
     );
     let left = estimate_time_left(node, pool).map_or_else(String::new, |left| {
         format!(", about {} min left", left.as_secs().div_ceil(60).max(1))

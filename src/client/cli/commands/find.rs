@@ -308,29 +308,7 @@ fn execute(command: &str, expand: impl Fn(&str) -> String) -> Result<bool, Error
 
 /// Parses a size such as `5MiB`, `1.5G` or `5` into bytes. Units without an `i` are decimal.
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    let invalid = || "expected a size such as 500, 64k or 5MiB".to_owned();
-    let digits = text
-        .find(|c: char| !c.is_ascii_digit() && c != '.')
-        .unwrap_or(text.len());
-    let (count, unit) = text.split_at(digits);
-    let unit = unit.to_ascii_lowercase();
-    let unit = unit.strip_suffix('b').unwrap_or(&unit);
-    let (base, power) = match (unit.strip_suffix('i'), unit) {
-        (Some(unit), _) if !unit.is_empty() => (1024_u64, unit),
-        (_, unit) => (1000, unit),
-    };
-    let power = ["", "k", "m", "g", "t", "p"]
-        .iter()
-        .position(|name| *name == power)
-        .ok_or_else(invalid)?;
-    let power = base.checked_pow(u32::try_from(power).map_err(|_| invalid())?);
-    let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
-    let exact = || {
-        let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
-        let scale = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
-        u64::try_from(digits.checked_mul(power?.into())? / scale).ok()
-    };
-    exact().ok_or_else(invalid)
+    types::parse_size(text).ok_or_else(|| "expected a size such as 500, 64k or 5MiB".to_owned())
 }
 
 /// Arguments of `du`.
@@ -475,24 +453,6 @@ impl TreeArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_decimal_and_binary_sizes() {
-        for bad in ["", "k", "5x", "5ii", "-1", "99999999p", ".", "1.2.3k"] {
-            assert!(parse_size(bad).is_err(), "{bad}");
-        }
-        for (text, size) in [
-            ("5", 5),
-            ("5B", 5),
-            ("2k", 2000),
-            ("2KiB", 2048),
-            ("1mi", 1 << 20),
-            ("1.5GiB", 3 << 29),
-            ("3GB", 3_000_000_000),
-        ] {
-            assert_eq!(parse_size(text), Ok(size), "{text}");
-        }
-    }
 
     #[test]
     fn substituted_name_stays_one_argument() {
