@@ -67,7 +67,7 @@ AFFECTED_FOLDERS = {
     "src/common/auth src/services/iam": "iam security",
     "src/common/crypto src/services/kms": "encryption",
     "src/server/server-host/certs": "tls",
-    "src/api/admin-api src/common/admin-types src/server/server-admin src/server/server-config src/server/server-telemetry src/server/server-telemetry/delivery": "admin",
+    "src/api/admin-api src/common/admin-types src/common/settings src/server/server-admin src/server/server-config src/server/server-telemetry src/server/server-telemetry/delivery": "admin",
     "src/server/console src/common/admin-types": "gateway console",
     "src/client/cli src/client/s3-client": "cli clients",
     "src/services/replication src/client/migrate src/client/s3-client": "replication",

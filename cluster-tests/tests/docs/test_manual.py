@@ -215,16 +215,18 @@ def known_names():
     """Returns the variables and metrics in the source, and the prefixes of variable families."""
     files = [*ROOT.glob("src/**/*.rs"), *filter(pathlib.Path.is_file, ROOT.glob("scripts/*"))]
     names = set(re.findall(r"(?:SARSEN|sarsen)_\w+", "".join(file.read_text() for file in files)))
-    # The server lists its variables without their prefix.
-    config = ROOT / "src/server/server-config"
-    table, families = (config / "names.rs").read_text().split("const NAME_PREFIXES")
-    names.update(f"SARSEN_{name}" for name in re.findall(r'\("(\w+)", \w+\)', table + families))
-    key_servers = (config / "key_servers.rs").read_text()
-    common = re.search(r'COMMON: &str = "(.*)"', key_servers)[1]
-    for vendor, own in re.findall(r'prefix: "(\w+)",\s*names: "([^"]*)"', key_servers):
-        names.update(f"SARSEN_{vendor}{name}" for name in re.findall(r"\w+", f"{common} {own}"))
-    prefixes = re.findall(r'\("(\w+)", (?:Supported|Ignored)\)', families)
-    return names, tuple(f"SARSEN_{prefix}" for prefix in prefixes)
+    # The table of settings has a prefix for each group, and the rest of the name in each row.
+    table = (ROOT / "src/common/settings/table.rs").read_text()
+    prefixes = ["SARSEN_HOST_"]
+    for scope, group, rows in re.findall(r'^    pub mod \w+ =\s*(\w+)\("(\w*)"(.*?)^    }', table, re.M | re.S):
+        for key, options in re.findall(r"^ {8}([A-Z_]+)([^;]*);", rows, re.M):
+            name = "_".join(filter(None, ["SARSEN", group.upper(), key]))
+            if scope == "Targets":
+                prefixes += [name, name.replace("_AUDIT_", "_LOGGER_")]
+            elif scope != "Shared":
+                names.update([name, f"{name}_FILE"] if "file()" in options else [name])
+    names.update(f"SARSEN_{name}" for name in re.findall(r'"(\w+)"', table.split("const UNSUPPORTED")[1]))
+    return names, tuple(prefixes)
 
 
 @pytest.mark.text

@@ -10,15 +10,13 @@ use admin_types::config::{ConfigHelp, ConfigHistoryEntry, KeyHelp};
 use auth::{Action, Identity, Resource};
 use cluster_state::{Command, CommandError, FormatLevel, Revision, SettingsChange};
 use http::{HeaderValue, Method};
-use notify::Kind;
+use http_client::is_link_local_endpoint;
 use s3_types::{ErrorCode, Query, S3Error};
+use settings::table::{api, target};
+use settings::{Group, Key, Section, Settings, format_line, subsystems};
 
 use crate::context::AdminContext;
 use crate::response::{AdminResponse, empty_response, format_time, json_response};
-use crate::settings::{
-    COMMENT, ENDPOINT_KEYS, SUBSYSTEMS, Section, SettingKey, Settings, Subsystem, config_error,
-    format_line,
-};
 
 /// Response header that indicates that no restart is needed.
 const APPLIED_HEADER: &str = "x-minio-config-applied";
@@ -91,7 +89,10 @@ impl ConfigOp {
     pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         match self {
             Self::Get(name) => {
-                let (settings, section) = (stored_settings(ctx), Section::parse(&name)?);
+                let (settings, section) = (
+                    stored_settings(ctx),
+                    Section::parse(&name).map_err(config_error)?,
+                );
                 let sections = match name.contains(':') {
                     true => BTreeSet::from([section]),
                     false => sections(section.subsystem, &settings, ctx),
@@ -102,11 +103,14 @@ impl ConfigOp {
             }
             Self::Set => {
                 let text = ctx.decrypt_text_body().await?;
-                update_settings(ctx, |settings| settings.set_all(&text)).await
+                update_settings(ctx, |settings| {
+                    settings.set_all(&text).map_err(config_error)
+                })
+                .await
             }
             Self::Reset => {
                 let text = ctx.decrypt_text_body().await?;
-                update_settings(ctx, |settings| settings.reset(&text)).await
+                update_settings(ctx, |settings| settings.reset(&text).map_err(config_error)).await
             }
             Self::Help(subsystem, key, variables) => help(&subsystem, &key, variables),
             Self::History(count) => history(count, ctx).await,
@@ -122,7 +126,7 @@ impl ConfigOp {
             }
             Self::Export => {
                 let settings = stored_settings(ctx);
-                let all = SUBSYSTEMS.iter();
+                let all = subsystems();
                 let all = all.flat_map(|subsystem_def| sections(subsystem_def, &settings, ctx));
                 // Secrets are included, so that the export can be imported again.
                 let lines = all.map(|section| format_section(&section, &settings, ctx, true));
@@ -131,6 +135,10 @@ impl ConfigOp {
             Self::Import => replace(ctx, &ctx.decrypt_text_body().await?).await,
         }
     }
+}
+
+fn config_error(reason: impl ToString) -> S3Error {
+    S3Error::new(ErrorCode::XMinioConfigError, reason.to_string())
 }
 
 fn no_such_revision() -> S3Error {
@@ -147,19 +155,13 @@ pub(crate) fn stored_settings(ctx: &AdminContext) -> Settings {
 /// Returns the default section of a subsystem, and all named ones in `settings` or in this node's
 /// environment.
 pub(crate) fn sections(
-    subsystem: &'static Subsystem,
+    subsystem: &'static Group,
     settings: &Settings,
     ctx: &AdminContext,
 ) -> BTreeSet<Section> {
     let default = Section::default_for(subsystem);
-    let kind = Kind::ALL
-        .into_iter()
-        .find(|it| it.subsystem() == subsystem.name);
-    let endpoint_keys = subsystem.keys.iter().filter(|key| {
-        ENDPOINT_KEYS.contains(&key.name) || kind.is_some_and(|it| it.endpoint_key() == key.name)
-    });
-    let names = endpoint_keys.map(|key| default.env_name(key));
-    let targets = names.flat_map(|name| ctx.deployment.env_targets(&name));
+    let endpoint = subsystem.endpoint().into_iter();
+    let targets = endpoint.flat_map(|key| ctx.deployment.env_targets(&default.env_name(key)));
     let from_env = targets.filter_map(|target| {
         let target = target.strip_prefix('_')?;
         Section::parse(&format!("{}:{target}", subsystem.name)).ok()
@@ -178,12 +180,12 @@ fn format_section(
     with_secrets: bool,
 ) -> String {
     let values = settings.section(section);
-    let keys = section.subsystem.keys.iter();
+    let keys = section.subsystem.runtime_keys();
     let variables = keys.clone().filter_map(|key| {
         let (name, value) = ctx.deployment.env_override(&section.env_name(key))?;
         Some(format!("# {name}={}\n", key.redact(&value)))
     });
-    let value = |key: &'static SettingKey| {
+    let value = |key: &'static Key| {
         let value = values.and_then(|values| values.get(key));
         let value = value.map_or(key.default, String::as_str);
         let displayed = match with_secrets {
@@ -193,12 +195,14 @@ fn format_section(
         (key.name, displayed)
     };
     let text: String = variables.collect();
-    let values = keys.map(value).filter(|pair| *pair != (COMMENT.name, ""));
+    let values = keys
+        .map(value)
+        .filter(|pair| *pair != (target::COMMENT.name, ""));
     text + &format_line(section, values) + "\n"
 }
 
 async fn replace(ctx: &AdminContext, text: &str) -> Result<AdminResponse, S3Error> {
-    let new = Settings::import(text)?;
+    let new = Settings::import(text).map_err(config_error)?;
     update_settings(ctx, |settings| {
         *settings = new;
         Ok(())
@@ -214,8 +218,9 @@ pub(crate) async fn update_settings(
     let old = stored_settings(ctx);
     let mut settings = old.clone();
     change(&mut settings)?;
-    settings.restore_secrets(&old)?;
+    settings.restore_secrets(&old).map_err(config_error)?;
     check_format_level(&settings, ctx.state.format_level)?;
+    check_new_endpoints(&settings, &old)?;
     let checked = ctx.deployment.validate_settings(&settings);
     checked.map_err(|reason| config_error(settings.replace_env_names(&reason)))?;
     if disables_root(&settings) && !disables_root(&old) {
@@ -237,11 +242,22 @@ pub(crate) async fn update_settings(
 
 /// Returns whether validated settings have `api root_access=off`, in any of its spellings.
 fn disables_root(settings: &Settings) -> bool {
-    let value = settings.to_env().remove("API_ROOT_ACCESS");
-    matches!(
-        value.unwrap_or_default().to_ascii_lowercase().as_str(),
-        "off" | "false" | "0" | "no" | "disable" | "disabled"
-    )
+    settings.get(&api::ROOT_ACCESS) == Some(false)
+}
+
+/// Rejects a link-local address for an external service, unless it is already stored.
+fn check_new_endpoints(settings: &Settings, old: &Settings) -> Result<(), S3Error> {
+    for endpoint in settings.endpoints() {
+        let (section, key, address) = endpoint;
+        if is_link_local_endpoint(address) && !old.endpoints().any(|stored| stored == endpoint) {
+            let reason = format!(
+                "{section} {}: link-local addresses are not allowed",
+                key.name
+            );
+            return Err(config_error(reason));
+        }
+    }
+    Ok(())
 }
 
 /// Fails unless the caller or a local user could turn root access on again.
@@ -265,8 +281,7 @@ async fn check_other_administrator(ctx: &AdminContext) -> Result<(), S3Error> {
     }
     Err(config_error(
         "root_access=off would leave no administrator. Attach the consoleAdmin policy to an enabled \
-         user, or run this command as an OIDC or LDAP administrator."
-            .to_owned(),
+         user, or run this command as an OIDC or LDAP administrator.",
     ))
 }
 
@@ -303,37 +318,37 @@ async fn history(count: usize, ctx: &AdminContext) -> Result<AdminResponse, S3Er
 
 fn help(subsystem: &str, key: &str, variables: bool) -> Result<AdminResponse, S3Error> {
     if subsystem.is_empty() {
-        let subsystem = |def: &'static Subsystem| KeyHelp {
+        let subsystem = |def: &'static Group| KeyHelp {
             key: def.name.to_owned(),
             kind: String::new(),
             description: def.description.to_owned(),
             optional: true,
-            multiple_targets: def.multiple_targets,
+            multiple_targets: def.has_targets(),
         };
         return json_response(&ConfigHelp {
-            keys_help: SUBSYSTEMS.iter().map(subsystem).collect(),
+            keys_help: subsystems().map(subsystem).collect(),
             ..ConfigHelp::default()
         });
     }
-    let section = Section::parse(subsystem)?;
+    let section = Section::parse(subsystem).map_err(config_error)?;
     let keys = match key {
-        "" => section.subsystem.keys.iter().collect(),
-        key => vec![section.key(key)?],
+        "" => section.subsystem.runtime_keys().collect(),
+        key => vec![section.key(key).map_err(config_error)?],
     };
-    let key_help = |key: &'static SettingKey| KeyHelp {
+    let key_help = |key: &'static Key| KeyHelp {
         key: match variables {
             true => format!("MINIO_{}", section.env_name(key)),
             false => key.name.to_owned(),
         },
         kind: key.kind.to_owned(),
-        description: key.description.to_owned(),
-        optional: true,
-        multiple_targets: section.subsystem.multiple_targets,
+        description: key.help(),
+        optional: !key.is_endpoint,
+        multiple_targets: section.subsystem.has_targets(),
     };
     json_response(&ConfigHelp {
         sub_sys: section.subsystem.name.to_owned(),
         description: section.subsystem.description.to_owned(),
-        multiple_targets: section.subsystem.multiple_targets,
+        multiple_targets: section.subsystem.has_targets(),
         keys_help: keys.into_iter().map(key_help).collect(),
     })
 }

@@ -19,6 +19,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use cluster_state::CaVersion;
+use settings::Settings;
 use types::{BucketId, BucketUsage, Geometry, Timestamp};
 
 use self::damage::DamageControl;
@@ -28,7 +29,6 @@ use self::heal::{HealJobError, HealReport, HealRequest};
 use self::lifecycle_preview::LifecyclePreview;
 use self::monitoring::Monitoring;
 use self::rollout::RolloutControl;
-use crate::settings::Settings;
 
 /// The boxed future returned by [`Deployment`] methods.
 pub type AdminFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

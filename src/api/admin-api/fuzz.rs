@@ -10,6 +10,7 @@ use cluster_state::Credential;
 use http::Method;
 use s3_types::Query;
 use serde::de::DeserializeOwned;
+use settings::Settings;
 
 use crate::archive;
 use crate::buckets::quota;
@@ -18,7 +19,6 @@ pub use crate::kms::batch::fuzz::batch_job;
 pub use crate::providers::oidc::fuzz::oidc_token;
 use crate::request::from_json;
 use crate::router::op::Op;
-use crate::settings::Settings;
 use crate::sts::request::StsRequest;
 
 /// Parses `METHOD path?query`, where the path follows the API version.
@@ -86,6 +86,6 @@ pub fn admin_settings(input: &[u8]) -> Option<()> {
 pub fn sts_request(input: &[u8]) -> Option<()> {
     let form = Query::parse(str::from_utf8(input).ok()?).ok()?;
     let request = StsRequest::parse(&form).ok()?;
-    assert!(crate::SESSION_DURATION_RANGE.contains(&request.duration));
+    assert!(settings::SESSION_DURATION_RANGE.contains(&request.duration));
     Some(())
 }

@@ -34,7 +34,6 @@ mod providers;
 mod request;
 mod response;
 mod router;
-mod settings;
 mod sts;
 mod unsupported;
 
@@ -62,15 +61,12 @@ pub use deployment::{
 pub use kms::batch::notify_finished_jobs;
 pub use providers::IdentityProviders;
 pub use providers::certificate::ClientCertificate;
-pub use providers::ldap::{LdapConfig, LdapProvider, LdapSearch, LdapTransport};
-pub use providers::oidc::code_flow::{
-    AuthorizationRequest, CodeFlowConfig, OidcTokens, encode_form,
-};
-pub use providers::oidc::{OidcConfig, OidcProvider};
-pub use providers::plugin::{IdentityPlugin, PluginConfig};
+pub use providers::ldap::LdapProvider;
+pub use providers::oidc::OidcProvider;
+pub use providers::oidc::code_flow::{AuthorizationRequest, OidcTokens, encode_form};
+pub use providers::plugin::IdentityPlugin;
 pub use providers::throttle::{LoginAttempt, LoginThrottle};
 pub use response::streaming::StreamingBody;
 pub use response::{ResponseBody, map_propose_error};
 pub use router::AdminHandler;
-pub use settings::{SUBSYSTEMS, SettingKey, Settings, Subsystem};
-pub use sts::{SESSION_DURATION_RANGE, StsHandler};
+pub use sts::StsHandler;

@@ -6,7 +6,6 @@
 pub(crate) mod request;
 
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,9 +36,6 @@ use crate::response::{AdminResponse, map_propose_error};
 const FORM_CONTENT_TYPE: &[u8] = b"application/x-www-form-urlencoded";
 /// Maximum size of a request form including its policy, in bytes.
 const FORM_MAX: usize = 16 * 1024;
-/// The allowed session durations: 15 minutes to 365 days.
-pub const SESSION_DURATION_RANGE: RangeInclusive<Duration> =
-    Duration::from_secs(900)..=Duration::from_secs(31_536_000);
 const CONTENT_SHA256: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 
 /// The authenticated caller of an STS request.

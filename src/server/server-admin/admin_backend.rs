@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use admin_api::{
     AbandonPlan, AdminFuture, Deployment, Drive, DriveState, HealJobError, HealReport, HealRequest,
     LockedKey, Node, NodeState, Pool, ReportedStatus, RolloutAction, RolloutControl,
-    RolloutOptions, ServiceAction, Settings, UsageSnapshot,
+    RolloutOptions, ServiceAction, UsageSnapshot,
 };
 use admin_types::update::UpdateStatus;
 use membership::{NodeDriveStatus, NodeStatus};
@@ -31,6 +31,7 @@ use server_node::drives::status::drive_report;
 use server_node::local_node::LocalNode;
 use server_node::rebalance;
 use server_telemetry::delivery::Outboxes;
+use settings::Settings;
 use tokio::sync::Mutex;
 use types::{BucketId, NodeId, Timestamp};
 

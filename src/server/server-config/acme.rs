@@ -7,10 +7,11 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use instant_acme::{ChallengeType, LetsEncrypt};
 use rustls::pki_types::DnsName;
+use settings::table::acme;
+use settings::{AcmeChallenge, parse_names};
 
 use crate::error::Error;
-use crate::settings::{Setting, Settings};
-use crate::values::{parse_http_url, parse_names};
+use crate::variables::{Variable, Variables};
 
 /// Configuration for obtaining a certificate through ACME (RFC 8555).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -47,43 +48,28 @@ impl fmt::Debug for AccountBinding {
 }
 
 pub(crate) fn read(
-    settings: &Settings<'_>,
-    domains: &Setting,
+    vars: &Variables,
+    domains: &Variable,
     certs_dir: PathBuf,
     ca_paths: Vec<PathBuf>,
 ) -> Result<AcmeConfig, Error> {
-    let url = match settings.value("ACME_DIRECTORY") {
-        Some(setting) => setting.parse_with(parse_https_url, "a URL that begins with https://")?,
-        None => LetsEncrypt::Production.url().to_owned(),
+    let url = vars.optional(&acme::DIRECTORY)?;
+    let challenge = match vars.get(&acme::CHALLENGE)? {
+        AcmeChallenge::TlsAlpn => ChallengeType::TlsAlpn01,
+        AcmeChallenge::Http => ChallengeType::Http01,
     };
-    let challenge = match settings.value("ACME_CHALLENGE") {
-        Some(setting) => setting.parse_with(parse_challenge, "tls-alpn-01 or http-01")?,
-        None => ChallengeType::TlsAlpn01,
-    };
-    let binding = settings.value("ACME_EAB").map(|setting| {
+    let binding = vars.value(&acme::EAB).map(|setting| {
         parse_binding(&setting.value).ok_or_else(|| setting.error("is not KEY_ID:HMAC_KEY"))
     });
     Ok(AcmeConfig {
-        url,
+        url: url.unwrap_or_else(|| LetsEncrypt::Production.url().to_owned()),
         domains: domains.parse_with(parse_dns_names, "a list of DNS names without wildcards")?,
         challenge,
-        email: settings.value("ACME_EMAIL").map(|setting| setting.value),
+        email: vars.optional(&acme::EMAIL)?,
         binding: binding.transpose()?,
         certs_dir,
         ca_paths,
     })
-}
-
-fn parse_https_url(text: &str) -> Option<String> {
-    (parse_http_url(text)?.scheme_str() == Some("https")).then(|| text.to_owned())
-}
-
-fn parse_challenge(text: &str) -> Option<ChallengeType> {
-    match text {
-        "tls-alpn-01" => Some(ChallengeType::TlsAlpn01),
-        "http-01" => Some(ChallengeType::Http01),
-        _ => None,
-    }
 }
 
 fn parse_binding(text: &str) -> Option<AccountBinding> {

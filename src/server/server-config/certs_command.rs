@@ -8,8 +8,8 @@ use server_host::secret::Secret;
 
 use crate::error::Error;
 use crate::identity::trusted_ca_paths;
-use crate::settings::Settings;
 use crate::tls::password;
+use crate::variables::Variables;
 
 /// A parsed `sarsen certs` command.
 #[derive(Debug)]
@@ -84,14 +84,14 @@ pub struct SigningArgs {
     pub directory: PathBuf,
 }
 
-pub(crate) fn read(action: CertsAction, settings: &Settings<'_>) -> Result<CertsCommand, Error> {
+pub(crate) fn read(action: CertsAction, vars: &Variables) -> Result<CertsCommand, Error> {
     let ca_paths = match &action {
-        CertsAction::Check { directory, .. } => trusted_ca_paths(settings, directory.to_str())?,
+        CertsAction::Check { directory, .. } => trusted_ca_paths(vars, directory.to_str())?,
         _ => Vec::new(),
     };
     Ok(CertsCommand {
         action,
-        password: password(settings)?,
+        password: password(vars)?,
         ca_paths,
     })
 }

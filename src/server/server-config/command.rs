@@ -4,14 +4,16 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use settings::table::{general, telemetry};
+
 use crate::certs_command::{self, CertsCommand};
 use crate::credential::{self, Credential};
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::flags::{self, ClusterStateFlags, CommonFlags, Flags, ParsedArgs, ServerFlags};
 use crate::nodes::{NodeAddress, Scheme};
-use crate::settings::{Setting, Settings};
 use crate::values::{Address, SecretBytes};
+use crate::variables::{Variable, Variables};
 use crate::{Config, build_config, cluster_secret, drives};
 
 /// Where orchestrators mount secrets.
@@ -79,6 +81,8 @@ impl fmt::Display for RemoteNode {
 
 /// Parses the command line, including the program name, and the environment.
 ///
+/// `client_commands` is the list of client commands that `--help` prints.
+///
 /// # Errors
 ///
 /// [`Error::Help`] if help or the version was requested; otherwise the first invalid argument or
@@ -86,21 +90,22 @@ impl fmt::Display for RemoteNode {
 pub fn read(
     arguments: impl IntoIterator<Item = OsString>,
     environment: &dyn Environment,
+    client_commands: &str,
 ) -> Result<Command, Error> {
-    let line = flags::parse(arguments)?;
-    let settings = Settings::new(environment, Path::new(SECRETS_DIR))?;
+    let line = flags::parse(arguments, client_commands)?;
+    let vars = Variables::new(environment, Path::new(SECRETS_DIR))?;
     let consent = |accepted| match accepted {
         true => LossConsent::Given,
         false => LossConsent::Prompt,
     };
     Ok(match line {
-        ParsedArgs::Server(flags) => Command::Serve(Box::new(build_config(&flags, &settings)?)),
-        ParsedArgs::Check(flags) => Command::Check(Box::new(build_config(&flags, &settings)?)),
+        ParsedArgs::Server(flags) => Command::Serve(Box::new(build_config(&flags, &vars)?)),
+        ParsedArgs::Check(flags) => Command::Check(Box::new(build_config(&flags, &vars)?)),
         ParsedArgs::ReleaseManifest => Command::ReleaseManifest,
         ParsedArgs::ClusterState(_, ClusterStateFlags::Backup { node, file }) => {
-            Command::Backup(remote_node(&settings, node)?, file)
+            Command::Backup(remote_node(&vars, node)?, file)
         }
-        ParsedArgs::Certs(action) => Command::Certs(certs_command::read(action, &settings)?),
+        ParsedArgs::Certs(action) => Command::Certs(certs_command::read(action, &vars)?),
         ParsedArgs::ClusterState(
             common,
             ClusterStateFlags::Restore {
@@ -109,7 +114,7 @@ pub fn read(
                 server,
             },
         ) => Command::Restore(
-            offline_config(common, server, &settings)?,
+            offline_config(common, server, &vars)?,
             file,
             consent(accept_data_loss),
         ),
@@ -128,7 +133,7 @@ pub fn read(
                 (false, false) => RecoveryMode::Normal,
             };
             Command::Recover(
-                offline_config(common, server, &settings)?,
+                offline_config(common, server, &vars)?,
                 recovery,
                 consent(accept_data_loss),
             )
@@ -140,7 +145,7 @@ pub fn read(
 fn offline_config(
     common: CommonFlags,
     server: ServerFlags,
-    settings: &Settings<'_>,
+    vars: &Variables,
 ) -> Result<Box<Config>, Error> {
     let ignored = Vec::new();
     let flags = Flags {
@@ -148,29 +153,29 @@ fn offline_config(
         server,
         ignored,
     };
-    let mut config = build_config(&flags, settings)?;
-    if settings.value("LOG").is_none() {
+    let mut config = build_config(&flags, vars)?;
+    if vars.value(&telemetry::LOG).is_none() {
         "error".clone_into(&mut config.output.filter);
     }
     Ok(Box::new(config))
 }
 
 /// Parses the address `node`, and reads the credentials from the environment.
-fn remote_node(settings: &Settings<'_>, node: String) -> Result<RemoteNode, Error> {
-    let node = Setting {
+fn remote_node(vars: &Variables, node: String) -> Result<RemoteNode, Error> {
+    let node = Variable {
         name: "NODE".to_owned(),
         value: node,
     };
     let node = node.parse_with(parse_node_address, "HOST:PORT or a URL of a node")?;
-    let root = credential::root(settings, false, &mut Vec::new())?;
+    let root = credential::root(vars, false, &mut Vec::new())?;
     let missing = "not set: this command needs the root credential of the deployment";
     let root = root.ok_or_else(|| Error::setting("SARSEN_ROOT_USER", missing))?;
     Ok(RemoteNode {
-        drives: drives::configured_paths(settings, node.port),
+        drives: drives::configured_paths(vars, node.port),
         node,
         root,
-        cluster_secret: cluster_secret(settings).ok().flatten(),
-        state_dir: settings.value("STATE_DIR").map(|it| it.value.into()),
+        cluster_secret: cluster_secret(vars).ok().flatten(),
+        state_dir: vars.optional(&general::STATE_DIR)?,
     })
 }
 
@@ -205,7 +210,7 @@ mod tests {
         let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let variables: BTreeMap<String, String> = variables.collect();
         let line = ["sarsen", "cluster-state", "backup", node, "to"].map(OsString::from);
-        read(line, &variables).map_err(|error| error.to_string())
+        read(line, &variables, "").map_err(|error| error.to_string())
     }
 
     #[test]

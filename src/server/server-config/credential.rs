@@ -2,9 +2,10 @@
 
 use cluster_state::{MINIO_DEFAULT_CREDENTIAL, weak_password_warning};
 use server_host::secret::Secret;
+use settings::table::general;
 
 use crate::error::Error;
-use crate::settings::{Setting, Settings};
+use crate::variables::{Variable, Variables};
 
 const ACCESS_KEY_LEN_MIN: usize = 3;
 const SECRET_KEY_LEN_MIN: usize = 8;
@@ -22,20 +23,20 @@ pub struct Credential {
 ///
 /// Weak passwords and deprecated variable names are reported in `warnings`.
 pub(crate) fn root(
-    settings: &Settings<'_>,
+    vars: &Variables,
     dev: bool,
     warnings: &mut Vec<String>,
 ) -> Result<Option<Credential>, Error> {
-    let given = match read_pair(settings, "ROOT_USER", "ROOT_PASSWORD")? {
+    let given = match vars.pair(&general::ROOT_USER, &general::ROOT_PASSWORD)? {
         Some(pair) => Some(pair),
         None => {
-            let old = read_pair(settings, "ACCESS_KEY", "SECRET_KEY")?;
+            let old = vars.pair(&general::ACCESS_KEY, &general::SECRET_KEY)?;
             if let Some((user, secret)) = &old {
                 let names = format!("{} and {}", user.name, secret.name);
                 warnings.push(format!(
                     "{names} are deprecated: use {} and {}",
-                    user.sibling_name("ROOT_USER"),
-                    secret.sibling_name("ROOT_PASSWORD")
+                    user.sibling_name(&general::ROOT_USER.variable()),
+                    secret.sibling_name(&general::ROOT_PASSWORD.variable())
                 ));
             }
             old
@@ -57,23 +58,7 @@ pub(crate) fn root(
     Ok(credential)
 }
 
-fn read_pair(
-    settings: &Settings<'_>,
-    user: &str,
-    secret: &str,
-) -> Result<Option<(Setting, Setting)>, Error> {
-    match (
-        settings.value_or_file(user)?,
-        settings.value_or_file(secret)?,
-    ) {
-        (Some(user), Some(secret)) => Ok(Some((user, secret))),
-        (None, None) => Ok(None),
-        (Some(setting), None) => Err(setting.requires(secret)),
-        (None, Some(setting)) => Err(setting.requires(user)),
-    }
-}
-
-fn validate(user: &Setting, secret: &Setting) -> Result<Credential, Error> {
+fn validate(user: &Variable, secret: &Variable) -> Result<Credential, Error> {
     let illegal = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '=' | ',' | '/');
     if user.value.chars().count() < ACCESS_KEY_LEN_MIN || user.value.contains(illegal) {
         let rule = "at least 3 characters, without spaces, '=', ',' or '/'";
@@ -103,9 +88,9 @@ mod tests {
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
-        let settings = Settings::new(&variables, Path::new("/nowhere")).unwrap();
+        let vars = Variables::new(&variables, Path::new("/nowhere")).unwrap();
         let mut warnings = Vec::new();
-        let root = root(&settings, dev, &mut warnings).map_err(|error| error.to_string());
+        let root = root(&vars, dev, &mut warnings).map_err(|error| error.to_string());
         (root, warnings)
     }
 

@@ -3,12 +3,14 @@
 use std::path::{Component, Path, PathBuf};
 
 use placement::{Parity, StorageClasses, drives_per_node, parse_pools};
+use settings::Key;
+use settings::table::{general, pools, storage_class};
 use types::NodeId;
 
 use crate::error::Error;
 use crate::nodes::{Endpoint, NodeAddress, Nodes, Scheme, is_url};
-use crate::settings::{Setting, Settings};
 use crate::tls::Tls;
+use crate::variables::Variables;
 
 /// Drives that were added together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,19 +37,17 @@ pub(crate) struct Drives {
 ///
 /// `port` is this server's port, which is the default for URLs.
 pub(crate) fn read(
-    settings: &Settings<'_>,
+    vars: &Variables,
     arguments: &[String],
     port: u16,
     tls: &Tls,
     warnings: &mut Vec<String>,
 ) -> Result<Drives, Error> {
-    let arguments = effective_arguments(settings, arguments, warnings);
+    let arguments = effective_arguments(vars, arguments, warnings);
     check_not_mixed(&arguments)?;
-    let set_drives = settings.value("ERASURE_SET_DRIVE_COUNT");
-    let number =
-        |setting: Setting| setting.parse_with(|text| text.parse().ok(), "a number of drives");
-    let pools = parse_pools(&arguments, set_drives.map(number).transpose()?)?;
-    let (standard, reduced) = parities(settings)?;
+    let set_drives = vars.optional(&pools::ERASURE_SET_DRIVE_COUNT)?;
+    let pools = parse_pools(&arguments, set_drives)?;
+    let (standard, reduced) = parities(vars)?;
     let mut nodes = Nodes::default();
     let mut endpoint = |drive: &String| parse_endpoint(drive, &mut nodes, port);
     let pools = (0..).zip(pools).map(|(number, pool)| {
@@ -76,8 +76,8 @@ pub(crate) fn read(
 }
 
 /// Returns the distinct paths of the drives that the environment names, on whichever node.
-pub(crate) fn configured_paths(settings: &Settings<'_>, port: u16) -> Vec<PathBuf> {
-    let arguments = effective_arguments(settings, &[], &mut Vec::new());
+pub(crate) fn configured_paths(vars: &Variables, port: u16) -> Vec<PathBuf> {
+    let arguments = effective_arguments(vars, &[], &mut Vec::new());
     let pools = parse_pools(&arguments, None).unwrap_or_default();
     let mut nodes = Nodes::default();
     let drives = pools.iter().flat_map(|pool| pool.sets.iter().flatten());
@@ -95,8 +95,8 @@ pub(crate) fn node_drives_max(sets: &[Vec<Endpoint>]) -> usize {
 }
 
 /// Returns the configured parity of `STANDARD` and `REDUCED_REDUNDANCY`.
-pub(crate) fn parities(settings: &Settings<'_>) -> Result<(Option<Parity>, Option<Parity>), Error> {
-    let parity = |name| match settings.value(name) {
+pub(crate) fn parities(vars: &Variables) -> Result<(Option<Parity>, Option<Parity>), Error> {
+    let parity = |key: &Key| match vars.value(key) {
         Some(setting) => setting
             .value
             .parse()
@@ -105,18 +105,18 @@ pub(crate) fn parities(settings: &Settings<'_>) -> Result<(Option<Parity>, Optio
         None => Ok(None),
     };
     Ok((
-        parity("STORAGE_CLASS_STANDARD")?,
-        parity("STORAGE_CLASS_RRS")?,
+        parity(&storage_class::STANDARD)?,
+        parity(&storage_class::RRS)?,
     ))
 }
 
 fn effective_arguments(
-    settings: &Settings<'_>,
+    vars: &Variables,
     arguments: &[String],
     warnings: &mut Vec<String>,
 ) -> Vec<String> {
-    let names = ["ARGS", "VOLUMES", "ENDPOINTS"];
-    let Some(setting) = names.into_iter().find_map(|name| settings.value(name)) else {
+    let synonyms = [general::ARGS, general::VOLUMES, general::ENDPOINTS];
+    let Some(setting) = synonyms.iter().find_map(|setting| vars.value(setting)) else {
         return arguments.to_vec();
     };
     let drives = setting.value.split_whitespace().map(str::to_owned);
@@ -321,10 +321,10 @@ mod tests {
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
-        let settings = Settings::new(&variables, Path::new("/nowhere")).unwrap();
+        let vars = Variables::new(&variables, Path::new("/nowhere")).unwrap();
         let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let mut warnings = Vec::new();
-        let drives = read(&settings, &arguments, 9000, tls, &mut warnings);
+        let drives = read(&vars, &arguments, 9000, tls, &mut warnings);
         Ok((drives.map_err(|error| error.to_string())?, warnings))
     }
 

@@ -37,32 +37,6 @@ impl Environment for BTreeMap<String, String> {
     }
 }
 
-/// An environment in which the variables of a file override those of another source.
-pub(crate) struct LayeredEnvironment<'a> {
-    pub(crate) overrides: BTreeMap<String, String>,
-    pub(crate) base: &'a dyn Environment,
-}
-
-impl Environment for LayeredEnvironment<'_> {
-    fn variable(&self, name: &str) -> Option<String> {
-        self.overrides
-            .get(name)
-            .cloned()
-            .or_else(|| self.base.variable(name))
-    }
-
-    fn names(&self) -> Vec<String> {
-        let mut names = self.base.names();
-        names.extend(
-            self.overrides
-                .keys()
-                .filter(|name| self.base.variable(name).is_none())
-                .cloned(),
-        );
-        names
-    }
-}
-
 /// Parses `KEY=VALUE` lines in the style of shells and systemd.
 ///
 /// Supports `#` comments, an optional `export`, and one pair of quotes with an optional comment
@@ -134,17 +108,5 @@ mod tests {
     fn trailing_comment_requires_quoted_value() {
         let variables = parse_file("A=\"/data\" # \"mine\"\nB='a # b'\nC=a #b").unwrap();
         assert!(variables.values().eq(["/data", "a # b", "a #b"]));
-    }
-
-    #[test]
-    fn override_shadows_base_variable() {
-        let base = BTreeMap::from([("A".to_owned(), "1".to_owned())]);
-        let overrides = parse_file("A=2\nB=3").unwrap();
-        let layered = LayeredEnvironment {
-            overrides,
-            base: &base,
-        };
-        assert_eq!(layered.variable("A").as_deref(), Some("2"));
-        assert_eq!(layered.names(), ["A", "B"]);
     }
 }

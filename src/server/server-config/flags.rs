@@ -210,7 +210,10 @@ pub(crate) struct Flags {
 }
 
 /// Parses the arguments, including the program name.
-pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<ParsedArgs, Error> {
+pub(crate) fn parse(
+    arguments: impl IntoIterator<Item = OsString>,
+    client_commands: &str,
+) -> Result<ParsedArgs, Error> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     if arguments.len() < 2 {
         return Err(Error::Usage(
@@ -226,10 +229,7 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Par
         }
         _ => Error::Usage(one_line(&error.to_string())),
     };
-    let client = format!(
-        "Client commands, for Sarsen or any other S3 server:\n{}",
-        cli::command_summary()
-    );
+    let client = format!("Client commands, for Sarsen or any other S3 server:\n{client_commands}");
     let parser = CommandLine::command()
         .mut_subcommand("server", with_ignored_flags)
         .after_help(client);
@@ -283,7 +283,7 @@ mod tests {
     use super::*;
 
     fn read(line: &str) -> Result<Flags, Error> {
-        match parse(line.split_whitespace().map(OsString::from))? {
+        match parse(line.split_whitespace().map(OsString::from), "")? {
             ParsedArgs::Server(flags) => Ok(flags),
             _ => panic!("{line} is not a server command"),
         }

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use admin_api::{LdapConfig, OidcConfig, PluginConfig};
+use iam::provider_config::{LdapConfig, OidcConfig, PluginConfig};
+use settings::table::{identity_openid, sts};
 
 use crate::error::Error;
-use crate::settings::Settings;
-use crate::values::parse_bool;
+use crate::variables::Variables;
 use crate::{ldap, oidc, plugin, tls};
 
 /// Common locations of the system CA bundle.
@@ -35,61 +35,49 @@ pub struct IdentityConfig {
 
 /// Returns the server's CA directories and the system CA bundle.
 pub(crate) fn trusted_ca_paths(
-    settings: &Settings<'_>,
+    vars: &Variables,
     certs_dir: Option<&str>,
 ) -> Result<Vec<PathBuf>, Error> {
-    let bundle = settings
-        .value_by_full_name("SSL_CERT_FILE")
-        .map(PathBuf::from);
+    let bundle = vars.value_by_full_name("SSL_CERT_FILE").map(PathBuf::from);
     let mut bundles = SYSTEM_CA_BUNDLES.iter().map(PathBuf::from);
     let bundle = bundle.or_else(|| bundles.find(|bundle| bundle.exists()));
-    let mut ca_paths = tls::ca_dirs(settings, certs_dir)?;
+    let mut ca_paths = tls::ca_dirs(vars, certs_dir)?;
     ca_paths.extend(bundle);
     Ok(ca_paths)
 }
 
 pub(crate) fn read(
-    settings: &Settings<'_>,
+    vars: &Variables,
     certs_dir: Option<&str>,
     warnings: &mut Vec<String>,
 ) -> Result<IdentityConfig, Error> {
     let mut oidc = Vec::new();
-    for target in settings.targets("IDENTITY_OPENID_CONFIG_URL") {
-        let value = |name: &str| settings.value(&format!("IDENTITY_OPENID_{name}{target}"));
-        oidc.extend(oidc::read(&target, &value, warnings)?);
+    for target in vars.targets(&identity_openid::CONFIG_URL.variable()) {
+        oidc.extend(oidc::read(vars, &target, warnings)?);
     }
-    let ldap_value = |name: &str| settings.value(&format!("IDENTITY_LDAP_{name}"));
-    let plugin_value = |name: &str| settings.value(&format!("IDENTITY_PLUGIN_{name}"));
     Ok(IdentityConfig {
         oidc,
-        ldap: ldap::read(&ldap_value, warnings)?,
-        plugin: plugin::read(&plugin_value, warnings)?,
-        ca_paths: trusted_ca_paths(settings, certs_dir)?,
-        client_ca_paths: read_client_ca_paths(settings, certs_dir)?,
+        ldap: ldap::read(vars, warnings)?,
+        plugin: plugin::read(vars, warnings)?,
+        ca_paths: trusted_ca_paths(vars, certs_dir)?,
+        client_ca_paths: read_client_ca_paths(vars, certs_dir)?,
     })
 }
 
 /// Returns the CA directories for client certificates. System CAs are excluded, because they issue
 /// certificates to the public.
-fn read_client_ca_paths(
-    settings: &Settings<'_>,
-    certs_dir: Option<&str>,
-) -> Result<Vec<PathBuf>, Error> {
-    let is_on = |name: &str| match settings.value(name) {
-        Some(setting) => setting.parse_with(parse_bool, "on or off"),
-        None => Ok(false),
-    };
-    if !is_on("IDENTITY_TLS_ENABLE")? {
+fn read_client_ca_paths(vars: &Variables, certs_dir: Option<&str>) -> Result<Vec<PathBuf>, Error> {
+    if !vars.get(&sts::IDENTITY_TLS_ENABLE)? {
         return Ok(Vec::new());
     }
-    if let Some(setting) = settings.value("IDENTITY_TLS_SKIP_VERIFY")
-        && setting.parse_with(parse_bool, "on or off")?
+    if let Some(setting) = vars.value(&sts::IDENTITY_TLS_SKIP_VERIFY)
+        && setting.parse(&sts::IDENTITY_TLS_SKIP_VERIFY)?
     {
         return Err(
             setting.error("not supported: any client could forge a certificate for any policy")
         );
     }
-    tls::ca_dirs(settings, certs_dir)
+    tls::ca_dirs(vars, certs_dir)
 }
 
 #[cfg(test)]
@@ -104,8 +92,8 @@ mod tests {
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
-        let settings = Settings::new(&variables, Path::new("/nowhere")).unwrap();
-        let config = read(&settings, Some("/certs"), &mut Vec::new());
+        let vars = Variables::new(&variables, Path::new("/nowhere")).unwrap();
+        let config = read(&vars, Some("/certs"), &mut Vec::new());
         config.map_err(|error| error.to_string())
     }
 

@@ -9,92 +9,49 @@ use kms::{
     AwsConfig, AwsCredentials, AwsLogin, AzureLogin, ClientCertificate, GcpLogin, ServerConfig,
     Service, ServiceAccount, VaultConfig, VaultLogin,
 };
-use vendor_vars::{VendorVars, base_url, path, token_file, url_or};
+use settings::table::{kms_aws, kms_azure, kms_gcp, kms_kes, kms_vault};
+use settings::{Group, Setting};
+use vendor_vars::{VendorVars, base_url, token_file, url_or};
 
 use crate::error::Error;
 use crate::identity::trusted_ca_paths;
-use crate::settings::{Setting, Settings};
+use crate::variables::{Variable, Variables};
 
 /// The instance metadata service on AWS, GCP and Azure.
 const METADATA_URL: &str = "http://169.254.169.254";
 const ECS_AGENT_URL: &str = "http://169.254.170.2";
-const KUBERNETES_TOKEN: &str = "/var/run/secrets/kubernetes.io/serviceaccount/token";
 
-struct Vendor {
-    prefix: &'static str,
-    /// The vendor's variables in addition to [`COMMON`], separated by spaces.
-    names: &'static str,
-    read: fn(&VendorVars<'_>) -> Result<Vec<ServerConfig>, Error>,
-}
+type VendorReader = fn(&VendorVars) -> Result<Vec<ServerConfig>, Error>;
 
-const COMMON: &str = "ENDPOINT KEY_NAME CAPATH CERT_FILE KEY_FILE KEY_PASSWORD KEY_PASSWORD_FILE";
-const VENDORS: [Vendor; 5] = [
-    Vendor {
-        prefix: "KMS_VAULT_",
-        names: "ENGINE NAMESPACE TRANSIT_MOUNT KV_MOUNT KV_PATH AUTH_MOUNT TOKEN TOKEN_FILE \
-                ROLE_ID ROLE_ID_FILE SECRET_ID SECRET_ID_FILE KUBERNETES_ROLE KUBERNETES_JWT_FILE",
-        read: vault,
-    },
-    Vendor {
-        prefix: "KMS_AWS_",
-        names: "SERVICE REGION PREFIX ACCESS_KEY ACCESS_KEY_FILE SECRET_KEY SECRET_KEY_FILE \
-                SESSION_TOKEN SESSION_TOKEN_FILE",
-        read: aws,
-    },
-    Vendor {
-        prefix: "KMS_GCP_",
-        names: "PROJECT PREFIX CREDENTIALS_FILE",
-        read: gcp,
-    },
-    Vendor {
-        prefix: "KMS_AZURE_",
-        names: "PREFIX TENANT_ID CLIENT_ID CLIENT_SECRET CLIENT_SECRET_FILE",
-        read: azure,
-    },
-    Vendor {
-        prefix: "KMS_KES_",
-        names: "API_KEY API_KEY_FILE",
-        read: kes,
-    },
+const VENDORS: [(&Group, VendorReader); 5] = [
+    (&kms_vault::GROUP, vault),
+    (&kms_aws::GROUP, aws),
+    (&kms_gcp::GROUP, gcp),
+    (&kms_azure::GROUP, azure),
+    (&kms_kes::GROUP, kes),
 ];
-
-impl Vendor {
-    fn variables(&self) -> impl Iterator<Item = String> {
-        let names = COMMON.split(' ').chain(self.names.split(' '));
-        names.map(|name| format!("{}{name}", self.prefix))
-    }
-}
-
-/// Returns whether `name` is a key server variable.
-pub(crate) fn is_known_variable(name: &str) -> bool {
-    VENDORS
-        .iter()
-        .flat_map(Vendor::variables)
-        .any(|known| known == name)
-}
 
 /// Reads the configured key servers.
 ///
 /// Setting any variable of a vendor selects it, so that an incomplete configuration fails instead
 /// of falling back to another key source.
 pub(crate) fn read(
-    settings: &Settings<'_>,
+    vars: &Variables,
     certs_dir: Option<&str>,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<ServerConfig>, Error> {
     let mut servers = Vec::new();
-    for vendor in &VENDORS {
-        let mut set = vendor.variables().filter_map(|name| settings.value(&name));
+    for (group, read_vendor) in VENDORS {
+        let mut set = group.variables().filter_map(|name| vars.lookup(&name));
         if let Some(first_set) =
-            set.find(|setting| !settings.is_unmounted(&setting.name, &setting.value))
+            set.find(|setting| !vars.is_unmounted(&setting.name, &setting.value))
         {
             let vars = VendorVars {
-                settings,
-                prefix: vendor.prefix,
+                vars: vars.scoped(group, ""),
                 first_set,
-                ca_paths: trusted_ca_paths(settings, certs_dir)?,
+                ca_paths: trusted_ca_paths(vars, certs_dir)?,
             };
-            servers.extend((vendor.read)(&vars)?);
+            servers.extend(read_vendor(&vars)?);
         }
     }
     let endpoints = servers.iter().flat_map(|server| &server.endpoints);
@@ -107,50 +64,65 @@ pub(crate) fn read(
     Ok(servers)
 }
 
-fn vault(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
+fn vault(vars: &VendorVars) -> Result<Vec<ServerConfig>, Error> {
     let (endpoints, login) = (vars.endpoints()?, vault_login(vars)?);
     let config = |mount| VaultConfig {
-        namespace: vars.value("NAMESPACE").map(|setting| setting.value),
+        namespace: vars
+            .value(&kms_vault::NAMESPACE)
+            .map(|setting| setting.value),
         mount,
         login: login.clone(),
     };
     let server = |engine: String| {
         let service = match engine.as_str() {
             "transit" => {
-                Service::VaultTransit(config(vault_path(vars, "TRANSIT_MOUNT", "transit")?))
+                Service::VaultTransit(config(vault_path(vars, &kms_vault::TRANSIT_MOUNT)?))
             }
             "kv" => Service::VaultKv {
-                vault: config(vault_path(vars, "KV_MOUNT", "secret")?),
-                folder: vault_path(vars, "KV_PATH", "sarsen")?,
+                vault: config(vault_path(vars, &kms_vault::KV_MOUNT)?),
+                folder: vault_path(vars, &kms_vault::KV_PATH)?,
             },
-            _ => return Err(vars.require("ENGINE")?.error("neither transit nor kv")),
+            _ => {
+                return Err(vars
+                    .require(&kms_vault::ENGINE)?
+                    .error("neither transit nor kv"));
+            }
         };
         vars.server(service, endpoints.clone())
     };
-    vars.list("ENGINE", "transit")
+    vars.list(&kms_vault::ENGINE)?
         .into_iter()
         .map(server)
         .collect()
 }
 
-fn vault_login(vars: &VendorVars<'_>) -> Result<VaultLogin, Error> {
-    let (token, role_id) = (vars.credential("TOKEN")?, vars.credential("ROLE_ID")?);
-    match (token, role_id, vars.value("KUBERNETES_ROLE")) {
+fn vault_login(vars: &VendorVars) -> Result<VaultLogin, Error> {
+    let token = vars.credential(&kms_vault::TOKEN)?;
+    let role_id = vars.credential(&kms_vault::ROLE_ID)?;
+    let mount = vars.optional(&kms_vault::AUTH_MOUNT)?;
+    let mount = |method| {
+        mount
+            .as_deref()
+            .unwrap_or(method)
+            .trim_matches('/')
+            .to_owned()
+    };
+    match (token, role_id, vars.value(&kms_vault::KUBERNETES_ROLE)) {
         (Some(token), None, None) => Ok(VaultLogin::Token(token)),
         (None, Some(role_id), None) => Ok(VaultLogin::AppRole {
-            mount: vault_path(vars, "AUTH_MOUNT", "approle")?,
+            mount: mount("approle"),
             role_id,
             secret_id: vars
-                .credential("SECRET_ID")?
-                .ok_or_else(|| vars.missing("SECRET_ID"))?,
+                .credential(&kms_vault::SECRET_ID)?
+                .ok_or_else(|| vars.missing(&kms_vault::SECRET_ID))?,
         }),
-        (None, None, Some(Setting { name, value: role })) => {
-            let value = KUBERNETES_TOKEN.to_owned();
-            let file = vars.value("KUBERNETES_JWT_FILE");
+        (None, None, Some(Variable { name, value: role })) => {
+            let value = kms_vault::KUBERNETES_JWT_FILE.default.to_owned();
+            let file = vars.value(&kms_vault::KUBERNETES_JWT_FILE);
             Ok(VaultLogin::Kubernetes {
-                mount: vault_path(vars, "AUTH_MOUNT", "kubernetes")?,
+                mount: mount("kubernetes"),
                 role,
-                jwt: token_file(file.unwrap_or(Setting { name, value }))?,
+                jwt: token_file(file.unwrap_or(Variable { name, value }))?,
             })
         }
         _ => Err(vars
@@ -160,33 +132,44 @@ fn vault_login(vars: &VendorVars<'_>) -> Result<VaultLogin, Error> {
 }
 
 /// Reads a Vault path and trims slashes, because Vault prints paths with a trailing one.
-fn vault_path(vars: &VendorVars<'_>, name: &str, default: &str) -> Result<String, Error> {
-    Ok(vars.path(name, default)?.trim_matches('/').to_owned())
+fn vault_path(vars: &VendorVars, setting: &Setting<String>) -> Result<String, Error> {
+    Ok(vars.get(setting)?.trim_matches('/').to_owned())
 }
 
-fn aws(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
-    let region = vars.value("REGION").or(vars.sdk_variable("AWS_REGION"));
-    let region = path(&region.ok_or_else(|| vars.missing("REGION"))?)?;
+fn aws(vars: &VendorVars) -> Result<Vec<ServerConfig>, Error> {
+    let region = vars
+        .value(&kms_aws::REGION)
+        .or(vars.sdk_variable("AWS_REGION"));
+    let region = region
+        .ok_or_else(|| vars.missing(&kms_aws::REGION))?
+        .parse(&kms_aws::REGION)?;
     let login = aws_login(vars, &region)?;
     let config = AwsConfig { region, login };
     let server = |service: String| {
-        let (aws, prefix) = (config.clone(), vars.path("PREFIX", "sarsen/")?);
+        let (aws, prefix) = (config.clone(), vars.get(&kms_aws::PREFIX)?);
         let (host, service) = match service.as_str() {
             "kms" => ("kms", Service::AwsKms(aws)),
             "secrets" => ("secretsmanager", Service::AwsSecrets { aws, prefix }),
-            _ => return Err(vars.require("SERVICE")?.error("neither kms nor secrets")),
+            _ => {
+                return Err(vars
+                    .require(&kms_aws::SERVICE)?
+                    .error("neither kms nor secrets"));
+            }
         };
-        let endpoint = url_or(vars.value("ENDPOINT"), &aws_url(host, &config.region))?;
+        let endpoint = url_or(
+            vars.value(&kms_aws::ENDPOINT),
+            &aws_url(host, &config.region),
+        )?;
         vars.server(service, vec![endpoint])
     };
-    vars.list("SERVICE", "kms")
+    vars.list(&kms_aws::SERVICE)?
         .into_iter()
         .map(server)
         .collect()
 }
 
 /// Selects AWS credentials in the same order as the AWS SDKs.
-fn aws_login(vars: &VendorVars<'_>, region: &str) -> Result<AwsLogin, Error> {
+fn aws_login(vars: &VendorVars, region: &str) -> Result<AwsLogin, Error> {
     if let Some(credentials) = aws_keys(vars)? {
         return Ok(AwsLogin::Static(credentials));
     }
@@ -203,10 +186,7 @@ fn aws_login(vars: &VendorVars<'_>, region: &str) -> Result<AwsLogin, Error> {
     }
     let relative = vars.sdk_variable("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI");
     let relative = relative.map(|path| format!("{ECS_AGENT_URL}{}", path.value));
-    if let Some(url) = relative.or(vars
-        .settings
-        .value_by_full_name("AWS_CONTAINER_CREDENTIALS_FULL_URI"))
-    {
+    if let Some(url) = relative.or(vars.value_by_full_name("AWS_CONTAINER_CREDENTIALS_FULL_URI")) {
         let file = vars.sdk_variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE");
         let token = file.map(token_file).transpose()?;
         return Ok(AwsLogin::Container { url, token });
@@ -215,11 +195,11 @@ fn aws_login(vars: &VendorVars<'_>, region: &str) -> Result<AwsLogin, Error> {
     url_or(url, METADATA_URL).map(AwsLogin::Instance)
 }
 
-fn aws_keys(vars: &VendorVars<'_>) -> Result<Option<AwsCredentials>, Error> {
+fn aws_keys(vars: &VendorVars) -> Result<Option<AwsCredentials>, Error> {
     let mut given = [
-        vars.secret("ACCESS_KEY")?,
-        vars.secret("SECRET_KEY")?,
-        vars.secret("SESSION_TOKEN")?,
+        vars.value_or_file(&kms_aws::ACCESS_KEY)?,
+        vars.value_or_file(&kms_aws::SECRET_KEY)?,
+        vars.value_or_file(&kms_aws::SESSION_TOKEN)?,
     ];
     if given.iter().all(Option::is_none) {
         let names = ["ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "SESSION_TOKEN"];
@@ -227,8 +207,8 @@ fn aws_keys(vars: &VendorVars<'_>) -> Result<Option<AwsCredentials>, Error> {
     }
     match given {
         [None, None, None] => Ok(None),
-        [None, ..] => Err(vars.missing("ACCESS_KEY")),
-        [_, None, _] => Err(vars.missing("SECRET_KEY")),
+        [None, ..] => Err(vars.missing(&kms_aws::ACCESS_KEY)),
+        [_, None, _] => Err(vars.missing(&kms_aws::SECRET_KEY)),
         [Some(id), Some(secret), token] => Ok(Some(AwsCredentials {
             access_key: AccessKey::parse(&id.value).ok_or_else(|| id.error("not an access key"))?,
             secret_key: SecretKey::new(secret.value),
@@ -242,8 +222,8 @@ fn aws_url(service: &str, region: &str) -> String {
     format!("https://{service}.{region}.amazonaws.com{country}")
 }
 
-fn gcp(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
-    let file = vars.value("CREDENTIALS_FILE");
+fn gcp(vars: &VendorVars) -> Result<Vec<ServerConfig>, Error> {
+    let file = vars.value(&kms_gcp::CREDENTIALS_FILE);
     let login = match file.or(vars.sdk_variable("GOOGLE_APPLICATION_CREDENTIALS")) {
         // The value is not echoed, because it may be the key itself instead of a path.
         Some(file) => {
@@ -258,25 +238,26 @@ fn gcp(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
         }),
     };
     let service = Service::GcpSecrets {
-        project: vars.require("PROJECT")?.value,
+        project: vars.require(&kms_gcp::PROJECT)?.value,
         login,
-        prefix: vars.path("PREFIX", "sarsen-")?,
+        prefix: vars.get(&kms_gcp::PREFIX)?,
     };
     let endpoint = url_or(
-        vars.value("ENDPOINT"),
+        vars.value(&kms_gcp::ENDPOINT),
         "https://secretmanager.googleapis.com",
     )?;
     Ok(vec![vars.server(service, vec![endpoint])?])
 }
 
-fn azure(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
-    let login = match vars.credential("CLIENT_SECRET")? {
+fn azure(vars: &VendorVars) -> Result<Vec<ServerConfig>, Error> {
+    let login = match vars.credential(&kms_azure::CLIENT_SECRET)? {
         Some(secret) => {
             let authority = vars.sdk_variable("AZURE_AUTHORITY_HOST");
             let authority = url_or(authority, "https://login.microsoftonline.com")?;
+            let tenant = vars.require(&kms_azure::TENANT_ID)?;
             AzureLogin::ClientSecret {
-                url: format!("{authority}/{}", path(&vars.require("TENANT_ID")?)?),
-                client_id: vars.require("CLIENT_ID")?.value,
+                url: format!("{authority}/{}", tenant.parse(&kms_azure::TENANT_ID)?),
+                client_id: vars.require(&kms_azure::CLIENT_ID)?.value,
                 secret,
             }
         }
@@ -285,18 +266,22 @@ fn azure(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
                 vars.sdk_variable("AZURE_POD_IDENTITY_AUTHORITY_HOST"),
                 METADATA_URL,
             )?,
-            client_id: vars.value("CLIENT_ID").map(|setting| setting.value),
+            client_id: vars
+                .value(&kms_azure::CLIENT_ID)
+                .map(|setting| setting.value),
         },
     };
-    let prefix = vars.path("PREFIX", "sarsen-")?;
-    let endpoint = vars.require("ENDPOINT")?.parse_with(base_url, "a URL")?;
+    let prefix = vars.get(&kms_azure::PREFIX)?;
+    let endpoint = vars
+        .require(&kms_azure::ENDPOINT)?
+        .parse_with(base_url, "a URL")?;
     let service = Service::AzureVault { login, prefix };
     Ok(vec![vars.server(service, vec![endpoint])?])
 }
 
-fn kes(vars: &VendorVars<'_>) -> Result<Vec<ServerConfig>, Error> {
+fn kes(vars: &VendorVars) -> Result<Vec<ServerConfig>, Error> {
     let mut server = vars.server(Service::Kes, vars.endpoints()?)?;
-    match (vars.secret("API_KEY")?, &server.certificate) {
+    match (vars.value_or_file(&kms_kes::API_KEY)?, &server.certificate) {
         (None, Some(_)) => {}
         (Some(key), None) => {
             let certificate = ClientCertificate::from_api_key(&key.value);
@@ -326,9 +311,9 @@ mod tests {
         let pairs = line.split(' ').filter_map(|pair| pair.split_once('='));
         let pairs = pairs.map(|(name, value)| (format!("SARSEN_KMS_{name}"), value.to_owned()));
         let variables: BTreeMap<_, _> = pairs.collect();
-        let settings = Settings::new(&variables, Path::new("/none")).unwrap();
-        settings.check_names().unwrap();
-        read(&settings, None, &mut Vec::new()).map_err(|error| error.to_string())
+        let vars = Variables::new(&variables, Path::new("/none")).unwrap();
+        vars.check_names().unwrap();
+        read(&vars, None, &mut Vec::new()).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -386,8 +371,8 @@ mod tests {
             ];
             let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
             let (variables, mut warnings) = (BTreeMap::from(variables), Vec::new());
-            let settings = Settings::new(&variables, Path::new("/none")).unwrap();
-            read(&settings, None, &mut warnings).unwrap();
+            let vars = Variables::new(&variables, Path::new("/none")).unwrap();
+            read(&vars, None, &mut warnings).unwrap();
             assert_eq!(warnings.len(), expected, "{warnings:?}");
         }
     }

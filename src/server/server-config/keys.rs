@@ -5,13 +5,11 @@ use std::time::Duration;
 use crypto::KeyEncryptionKey;
 use kms::{BUILT_IN, NAME_LEN_MAX, ServerConfig, StaticKeys};
 use s3_types::Encryption;
-use types::parse_duration;
+use settings::table::encryption;
 
 use crate::Error;
-use crate::settings::{Setting, Settings};
-use crate::values::{SecretBytes, parse_bool};
-
-const CACHE_EXPIRY: Duration = Duration::from_secs(300);
+use crate::values::SecretBytes;
+use crate::variables::{Variable, Variables};
 
 /// The key sources and defaults for object encryption.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,12 +38,9 @@ impl KmsConfig {
     }
 }
 
-pub(crate) fn read(
-    settings: &Settings<'_>,
-    servers: Vec<ServerConfig>,
-) -> Result<KmsConfig, Error> {
-    let default_encryption = match settings.value("KMS_AUTO_ENCRYPTION") {
-        Some(setting) if !setting.parse_with(parse_bool, "on or off")? => None,
+pub(crate) fn read(vars: &Variables, servers: Vec<ServerConfig>) -> Result<KmsConfig, Error> {
+    let default_encryption = match vars.value(&encryption::AUTO_ENCRYPTION) {
+        _ if !vars.get(&encryption::AUTO_ENCRYPTION)? => None,
         // In MinIO this variable selects SSE-KMS with the default key.
         Some(setting) if setting.name.starts_with("MINIO_") => Some(Encryption::SseKms {
             key: None,
@@ -53,26 +48,17 @@ pub(crate) fn read(
         }),
         _ => Some(Encryption::SseS3),
     };
-    let parse_interval = |text: &str| parse_duration(text).filter(|time| time.as_secs() > 0);
-    let cache_expiry = match settings.value("KMS_CACHE_EXPIRY") {
-        Some(setting) => {
-            setting.parse_with(parse_interval, "a duration such as 5m, and at least 1s")?
-        }
-        None => CACHE_EXPIRY,
-    };
-    let static_keys = match settings.value_or_file_with("KMS_SECRET_KEY", |all| all)? {
+    let static_keys = match vars.value_or_file_with(&encryption::SECRET_KEY, |all| all)? {
         Some(setting) => parse_static_keys(&setting)?,
         None => Vec::new(),
     };
     let kinds = servers.iter().map(ServerConfig::kind).collect();
-    let lost_keys = settings.value("KMS_LOST_KEYS");
-    let lost_keys = lost_keys.iter().flat_map(|all| all.value.split(','));
     Ok(KmsConfig {
-        lost_keys: lost_keys.map(|path| path.trim().to_owned()).collect(),
-        source: select_source(settings, kinds, &static_keys)?,
+        lost_keys: Vec::from_iter(vars.optional(&encryption::LOST_KEYS)?.unwrap_or_default()),
+        source: select_source(vars, kinds, &static_keys)?,
         static_keys,
         servers,
-        cache_expiry,
+        cache_expiry: vars.get(&encryption::CACHE_EXPIRY)?,
         default_encryption,
     })
 }
@@ -80,7 +66,7 @@ pub(crate) fn read(
 /// Selects the key source for new objects: `KMS_SOURCE` if set, else the key server, the static
 /// keys or the built-in keyring, in that order.
 fn select_source(
-    settings: &Settings<'_>,
+    vars: &Variables,
     mut kinds: Vec<&'static str>,
     static_keys: &[(String, SecretBytes)],
 ) -> Result<&'static str, Error> {
@@ -91,7 +77,7 @@ fn select_source(
         "one of the sources that are configured: {}",
         kinds.join(", ")
     );
-    match settings.value("KMS_SOURCE") {
+    match vars.value(&encryption::SOURCE) {
         Some(setting) => setting.parse_with(
             |text| kinds.iter().copied().find(|kind| *kind == text),
             &choice,
@@ -105,7 +91,7 @@ fn select_source(
 }
 
 /// Parses `NAME:BASE64` entries separated by commas or newlines.
-fn parse_static_keys(setting: &Setting) -> Result<Vec<(String, SecretBytes)>, Error> {
+fn parse_static_keys(setting: &Variable) -> Result<Vec<(String, SecretBytes)>, Error> {
     let read = |part: &str| {
         let (name, key) = part.split_once(':')?;
         let key = SecretBytes::parse(key).filter(|_| (1..=NAME_LEN_MAX).contains(&name.len()))?;

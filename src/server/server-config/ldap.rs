@@ -1,103 +1,72 @@
 //! Configuration of the LDAP identity provider.
 
-use std::ops::RangeInclusive;
-use std::time::Duration;
-
-use admin_api::{LdapConfig, LdapSearch, LdapTransport};
 use auth::SecretKey;
-use types::parse_duration;
+use iam::provider_config::{LdapConfig, LdapSearch, LdapTransport};
+use settings::table::identity_ldap as keys;
 
 use crate::error::Error;
-use crate::settings::Setting;
-use crate::values::{Address, is_host, parse_bool};
+use crate::values::{Address, is_host};
+use crate::variables::{Variable, Variables};
 
-const OUTAGE_GRACE_DEFAULT: Duration = Duration::from_secs(24 * 3600);
-const OUTAGE_GRACE_RANGE: RangeInclusive<Duration> =
-    Duration::from_secs(1)..=Duration::from_secs(720 * 3600);
-
-/// Reads the LDAP configuration, or `None` if it is unset or disabled. `value` takes names without
-/// `IDENTITY_LDAP_`.
+/// Reads the LDAP configuration, or `None` if it is unset or disabled.
 pub(crate) fn read(
-    value: &dyn Fn(&str) -> Option<Setting>,
+    vars: &Variables,
     warnings: &mut Vec<String>,
 ) -> Result<Option<LdapConfig>, Error> {
-    let is_on = |name: &str, default: bool| match value(name) {
-        Some(setting) => setting.parse_with(parse_bool, "on or off"),
-        None => Ok(default),
-    };
-    let enabled = is_on("ENABLE", true)?;
-    let Some(server) = value("SERVER_ADDR").filter(|_| enabled) else {
+    let enabled = vars.get(&keys::ENABLE)?;
+    let Some(server) = vars.value(&keys::SERVER_ADDR).filter(|_| enabled) else {
         return Ok(None);
     };
-    if is_on("TLS_SKIP_VERIFY", false)? {
+    if vars.get(&keys::TLS_SKIP_VERIFY)? {
         let problem = "not supported, because a man in the middle could read all passwords: add the LDAP \
              server's CA to CAs/ in the certificate directory";
         return Err(Error::setting(
-            server.sibling_name("IDENTITY_LDAP_TLS_SKIP_VERIFY"),
+            server.sibling_name(&keys::TLS_SKIP_VERIFY.variable()),
             problem,
         ));
     }
     let transport = match (
-        is_on("SERVER_STARTTLS", false)?,
-        is_on("SERVER_INSECURE", false)?,
+        vars.get(&keys::SERVER_STARTTLS)?,
+        vars.get(&keys::SERVER_INSECURE)?,
     ) {
         (true, _) => LdapTransport::StartTls,
         (false, true) => LdapTransport::Plain,
         (false, false) => LdapTransport::Tls,
     };
     if transport == LdapTransport::Plain {
-        let name = server.sibling_name("IDENTITY_LDAP_SERVER_INSECURE");
+        let name = server.sibling_name(&keys::SERVER_INSECURE.variable());
         warnings.push(format!(
             "{name} is on: passwords are sent to the LDAP server unencrypted"
         ));
     }
     let Address { host, port } = parse_address(&server, transport)?;
-    let required =
-        |name: &str| value(name).ok_or_else(|| server.requires(&format!("IDENTITY_LDAP_{name}")));
-    let search = |bases: Setting, filter: Setting| {
+    let search = |bases: Variable, filter: Variable| {
         let expected =
             "a list of DNs such as ou=people,dc=example,dc=org, with a filter such as (uid=%s)";
         bases.parse_with(|bases| LdapSearch::parse(bases, &filter.value), expected)
     };
-    let groups = match (value("GROUP_SEARCH_BASE_DN"), value("GROUP_SEARCH_FILTER")) {
-        (Some(bases), Some(filter)) => Some(search(bases, filter)?),
-        (Some(setting), None) => return Err(setting.requires("IDENTITY_LDAP_GROUP_SEARCH_FILTER")),
-        (None, Some(setting)) => return Err(setting.requires("IDENTITY_LDAP_GROUP_SEARCH_BASE_DN")),
-        (None, None) => None,
-    };
-    let parse_interval =
-        |text: &str| parse_duration(text).filter(|time| *time >= Duration::from_secs(1));
-    let sync_interval = value("CHECK_INTERVAL");
-    let sync_interval =
-        sync_interval.map(|interval| interval.parse_with(parse_interval, "a duration such as 10m"));
+    let groups = vars.pair(&keys::GROUP_SEARCH_BASE_DN, &keys::GROUP_SEARCH_FILTER)?;
+    let groups = groups
+        .map(|(bases, filter)| search(bases, filter))
+        .transpose()?;
     Ok(Some(LdapConfig {
         host,
         port,
         transport,
-        bind_dn: required("LOOKUP_BIND_DN")?.value,
-        bind_password: SecretKey::new(required("LOOKUP_BIND_PASSWORD")?.value),
+        bind_dn: vars.require(&keys::LOOKUP_BIND_DN, &server)?.value,
+        bind_password: SecretKey::new(vars.require(&keys::LOOKUP_BIND_PASSWORD, &server)?.value),
         users: search(
-            required("USER_DN_SEARCH_BASE_DN")?,
-            required("USER_DN_SEARCH_FILTER")?,
+            vars.require(&keys::USER_DN_SEARCH_BASE_DN, &server)?,
+            vars.require(&keys::USER_DN_SEARCH_FILTER, &server)?,
         )?,
         groups,
-        sync_interval: sync_interval
-            .transpose()?
-            .unwrap_or(Duration::from_secs(600)),
-        outage_grace: parse_outage_grace(value("OUTAGE_GRACE"))?,
+        sync_interval: vars.get(&keys::CHECK_INTERVAL)?,
+        outage_grace: vars.get(&keys::OUTAGE_GRACE)?,
     }))
 }
 
-fn parse_outage_grace(setting: Option<Setting>) -> Result<Duration, Error> {
-    let parse = |text: &str| parse_duration(text).filter(|time| OUTAGE_GRACE_RANGE.contains(time));
-    match setting {
-        Some(setting) => setting.parse_with(parse, "a duration from 1s to 720h"),
-        None => Ok(OUTAGE_GRACE_DEFAULT),
-    }
-}
-
 /// Parses the server address. The default port depends on `transport`.
-fn parse_address(server: &Setting, transport: LdapTransport) -> Result<Address, Error> {
+fn parse_address(server: &Variable, transport: LdapTransport) -> Result<Address, Error> {
     let port = if transport == LdapTransport::Tls {
         636
     } else {
@@ -130,14 +99,8 @@ mod tests {
     ];
 
     fn read_with(pairs: &[(&str, &str)]) -> Result<Option<LdapConfig>, String> {
-        let value = |key: &str| {
-            let (name, value) = pairs.iter().find(|(name, _)| *name == key)?;
-            Some(Setting {
-                name: format!("MINIO_IDENTITY_LDAP_{name}"),
-                value: (*value).to_owned(),
-            })
-        };
-        read(&value, &mut Vec::new()).map_err(|error| error.to_string())
+        let vars = Variables::for_group(&keys::GROUP, "", pairs);
+        read(&vars, &mut Vec::new()).map_err(|error| error.to_string())
     }
 
     fn with(extra: &[(&str, &str)]) -> Result<Option<LdapConfig>, String> {

@@ -19,18 +19,17 @@ mod key_servers;
 mod keys;
 mod ldap;
 mod local_node;
-mod names;
 mod nodes;
 mod notify_targets;
 mod oidc;
 mod origins;
 mod plugin;
 mod runtime;
-mod settings;
 mod tls;
 mod trust;
 mod update;
 mod values;
+mod variables;
 mod web_console;
 mod webhooks;
 
@@ -56,13 +55,15 @@ pub use origins::CorsOrigins;
 pub use runtime::StartupEnv;
 use runtime::{maintenance_config, region, request_limits, state_limits};
 use server_host::fs_check::FsPolicy;
-use settings::{Setting, Settings};
+use settings::table::{certs, general, pools, s3, storage_class, sts, telemetry};
+pub use settings::{LogFormat, MetricsAccess};
 pub use tls::{CertificateFiles, Tls};
 pub use trust::{TrustConfig, TrustedProxies};
 use types::{NodeId, parse_duration};
 pub use update::UpdateConfig;
+use values::is_host;
 pub use values::{Address, SecretBytes};
-use values::{is_host, parse_bool};
+use variables::{Variable, Variables};
 pub use web_console::ConsoleConfig;
 pub use webhooks::{Webhook, Webhooks};
 
@@ -159,15 +160,6 @@ pub struct Output {
     pub banner: Banner,
 }
 
-/// The log format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogFormat {
-    /// Human-readable lines.
-    Human,
-    /// One JSON object per line.
-    Json,
-}
-
 /// The contents of the startup banner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Banner {
@@ -179,38 +171,25 @@ pub enum Banner {
     Quiet,
 }
 
-/// The authentication required for metrics.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MetricsAccess {
-    /// A JWT signed with a user's secret key.
-    Token,
-    /// No authentication.
-    Public,
-}
-
 /// Builds and validates the configuration from flags and environment variables.
-fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error> {
+fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
     reject_unsupported_flags(flags)?;
-    let mut warnings = settings.check_names()?;
+    let mut warnings = vars.check_names()?;
     for flag in &flags.ignored {
         warnings.push(format!(
             "--{flag} is ignored: Sarsen has no equivalent option"
         ));
     }
-    let is_on = |name| match settings.value(name) {
-        Some(setting) => setting.parse_with(parse_bool, "on or off"),
-        None => Ok(false),
-    };
-    let dev = is_on("DEV")?;
-    let fs_policy = match (dev, is_on("CI_CD")?) {
+    let dev = vars.get(&general::DEV)?;
+    let fs_policy = match (dev, vars.get(&general::CI_CD)?) {
         (true, _) => FsPolicy::AllowAll,
         (false, true) => FsPolicy::AllowMemory,
         (false, false) => FsPolicy::Strict,
     };
-    let certs_dir = certs_dir(flags, settings);
+    let certs_dir = certs_dir(flags, vars);
     let certs_dir = certs_dir.as_deref();
-    let tls = tls::read(settings, certs_dir, flags.server.tls.as_deref())?;
-    let configured = settings.value("CERTS_DIR").map(|setting| setting.value);
+    let tls = tls::read(vars, certs_dir, flags.server.tls.as_deref())?;
+    let configured = vars.optional(&certs::CERTS_DIR)?;
     if let (Tls::Plain, Some(directory)) = (&tls, certs_dir.or(configured.as_deref())) {
         // `--config-dir` alone does not enable TLS.
         if flags.common.certs_dir.is_some() || configured.is_some() {
@@ -220,52 +199,47 @@ fn build_config(flags: &Flags, settings: &Settings<'_>) -> Result<Config, Error>
             "{directory} does not contain public.crt and private.key"
         ));
     }
-    let address = address(flags, settings)?;
+    let address = address(flags, vars)?;
     let configured = &flags.server.drives;
-    let drives = drives::read(settings, configured, address.port, &tls, &mut warnings)?;
+    let drives = drives::read(vars, configured, address.port, &tls, &mut warnings)?;
     Ok(Config {
         address,
-        console: web_console::read(settings, flags.server.console_address.as_deref(), dev)?,
+        console: web_console::read(vars, flags.server.console_address.as_deref(), dev)?,
         tls,
         pools: drives.pools,
-        allow_weaker_pool: flags.server.allow_weaker_pool || is_on("ALLOW_WEAKER_POOL")?,
+        allow_weaker_pool: flags.server.allow_weaker_pool || vars.get(&pools::ALLOW_WEAKER_POOL)?,
         nodes: (1..).map(NodeId::new).zip(drives.nodes).collect(),
-        root: credential::root(settings, dev, &mut warnings)?,
+        root: credential::root(vars, dev, &mut warnings)?,
         fs_policy,
-        region: region(settings)?,
-        domains: domains(settings)?,
-        cors_origins: CorsOrigins::read(settings, &mut warnings),
-        limits: limits(flags, settings)?,
-        output: output(flags, settings)?,
-        metrics: metrics_access(settings)?,
-        trust: trust::read(settings)?,
-        maintenance: maintenance_config(settings)?,
-        lifecycle_day: lifecycle_day(settings, dev)?,
-        replication_queue_limit: replication_queue_limit(settings)?,
-        state_limits: state_limits(settings)?,
-        identity: identity::read(settings, certs_dir, &mut warnings)?,
-        webhooks: webhooks::read(settings, certs_dir)?,
-        notify_targets: notify_targets::read(&settings.variables(), &BTreeMap::new()),
-        state_dir: settings
-            .value("STATE_DIR")
-            .map(|setting| setting.value.into()),
-        home_dir: settings.value_by_full_name("HOME").map(PathBuf::from),
-        cluster_secret: cluster_secret(settings)?,
-        keys: keys::read(
-            settings,
-            key_servers::read(settings, certs_dir, &mut warnings)?,
-        )?,
-        update: update::read(settings)?,
-        warnings: check_storage_class_optimize(settings, warnings)?,
-        startup_env: StartupEnv::new(settings, certs_dir),
+        region: region(vars)?,
+        domains: domains(vars)?,
+        cors_origins: CorsOrigins::read(vars, &mut warnings),
+        limits: limits(flags, vars)?,
+        output: output(flags, vars)?,
+        metrics: vars.get(&telemetry::PROMETHEUS_AUTH_TYPE)?,
+        trust: trust::read(vars)?,
+        maintenance: maintenance_config(vars)?,
+        lifecycle_day: lifecycle_day(vars, dev)?,
+        replication_queue_limit: vars.get(&general::REPLICATION_QUEUE_LIMIT)?.get(),
+        state_limits: state_limits(vars)?,
+        identity: identity::read(vars, certs_dir, &mut warnings)?,
+        webhooks: webhooks::read(vars, certs_dir)?,
+        notify_targets: notify_targets::read(&vars.to_map(), &BTreeMap::new()),
+        state_dir: vars.optional(&general::STATE_DIR)?,
+        home_dir: vars.value_by_full_name("HOME").map(PathBuf::from),
+        cluster_secret: cluster_secret(vars)?,
+        keys: keys::read(vars, key_servers::read(vars, certs_dir, &mut warnings)?)?,
+        update: update::read(vars)?,
+        warnings: check_storage_class_optimize(vars, warnings)?,
+        startup_env: StartupEnv::new(vars, certs_dir),
     })
 }
 
 /// Returns the certificate directory selected by flags. MinIO's `--config-dir` is used only for its
 /// `certs` subdirectory.
-fn certs_dir(flags: &Flags, settings: &Settings<'_>) -> Option<String> {
+fn certs_dir(flags: &Flags, vars: &Variables) -> Option<String> {
     let config_dir = flags.server.config_dir.as_ref();
-    let config_dir = config_dir.filter(|_| settings.value("CERTS_DIR").is_none());
+    let config_dir = config_dir.filter(|_| vars.value(&certs::CERTS_DIR).is_none());
     let configured = flags.common.certs_dir.clone();
     configured.or(config_dir.map(|directory| format!("{directory}/certs")))
 }
@@ -292,24 +266,19 @@ fn reject_unsupported_flags(flags: &Flags) -> Result<(), Error> {
     }
 }
 
-fn address(flags: &Flags, settings: &Settings<'_>) -> Result<Address, Error> {
-    let expected = "HOST:PORT or :PORT";
-    let flag = flags.server.address.as_ref();
-    let flag = flag.map(|value| Setting {
-        name: "--address".to_owned(),
-        value: value.clone(),
-    });
-    match flag.or_else(|| settings.value("ADDRESS")) {
-        Some(setting) => setting.parse_with(Address::parse, expected),
-        None => Ok(Address {
-            host: String::new(),
-            port: 9000,
-        }),
-    }
+fn address(flags: &Flags, vars: &Variables) -> Result<Address, Error> {
+    let address = match (&flags.server.address, vars.value(&general::ADDRESS)) {
+        (None, Some(variable)) => variable,
+        (flag, _) => Variable::new(
+            "--address",
+            flag.as_deref().unwrap_or(general::ADDRESS.default),
+        ),
+    };
+    address.parse_with(Address::parse, "HOST:PORT or :PORT")
 }
 
-fn domains(settings: &Settings<'_>) -> Result<Vec<String>, Error> {
-    let Some(setting) = settings.value("DOMAIN") else {
+fn domains(vars: &Variables) -> Result<Vec<String>, Error> {
+    let Some(setting) = vars.value(&s3::DOMAIN) else {
         return Ok(Vec::new());
     };
     let domain = |text: &str| {
@@ -323,22 +292,14 @@ fn domains(settings: &Settings<'_>) -> Result<Vec<String>, Error> {
     )
 }
 
-fn limits(flags: &Flags, settings: &Settings<'_>) -> Result<Limits, Error> {
+fn limits(flags: &Flags, vars: &Variables) -> Result<Limits, Error> {
     let flag = |name: &str, value: &Option<String>, default: u64| match value {
-        Some(value) => Setting {
-            name: name.to_owned(),
-            value: value.clone(),
+        Some(value) => {
+            Variable::new(name, value).parse_with(parse_duration, "a duration such as 30s")
         }
-        .parse_with(parse_duration, "a duration such as 30s"),
         None => Ok(Duration::from_secs(default)),
     };
-    let (requests_max, queue_timeout) = request_limits(settings)?;
-    let parse_lifetime = |text: &str| {
-        parse_duration(text).filter(|lifetime| admin_api::SESSION_DURATION_RANGE.contains(lifetime))
-    };
-    let session_duration = settings
-        .value("STS_DURATION")
-        .map(|setting| setting.parse_with(parse_lifetime, "a duration from 15m to 8760h"));
+    let (requests_max, queue_timeout) = request_limits(vars)?;
     Ok(Limits {
         requests_max,
         queue_timeout,
@@ -349,20 +310,15 @@ fn limits(flags: &Flags, settings: &Settings<'_>) -> Result<Limits, Error> {
         )?,
         idle_timeout: flag("--idle-timeout", &flags.server.idle_timeout, 75)?,
         shutdown_timeout: flag("--shutdown-timeout", &flags.server.shutdown_timeout, 30)?,
-        session_duration: session_duration.transpose()?,
+        session_duration: vars.optional(&sts::STS_DURATION)?,
     })
 }
 
-fn output(flags: &Flags, settings: &Settings<'_>) -> Result<Output, Error> {
-    let format = |text: &str| match text {
-        "human" => Some(LogFormat::Human),
-        "json" => Some(LogFormat::Json),
-        _ => None,
-    };
-    let format = match settings.value("LOG_FORMAT") {
-        _ if flags.common.json => LogFormat::Json,
-        Some(setting) => setting.parse_with(format, "human or json")?,
-        None => LogFormat::Human,
+fn output(flags: &Flags, vars: &Variables) -> Result<Output, Error> {
+    let format = if flags.common.json {
+        LogFormat::Json
+    } else {
+        vars.get(&telemetry::LOG_FORMAT)?
     };
     let banner = if flags.common.quiet {
         Banner::Quiet
@@ -371,48 +327,23 @@ fn output(flags: &Flags, settings: &Settings<'_>) -> Result<Output, Error> {
     } else {
         Banner::Full
     };
-    let filter = settings
-        .value("LOG")
-        .map_or_else(|| "info".to_owned(), |setting| setting.value);
     Ok(Output {
         format,
-        filter,
+        filter: vars.get(&telemetry::LOG)?,
         banner,
     })
 }
 
 /// Reads the length of a day. A short one would delete production data early.
-fn lifecycle_day(settings: &Settings<'_>, dev: bool) -> Result<DayLength, Error> {
-    let parser = |text: &str| DayLength::new(parse_duration(text)?);
-    match settings.value("LIFECYCLE_DAY") {
-        None => Ok(DayLength::default()),
-        Some(setting) if dev => setting.parse_with(parser, "a duration from 1s to 24h"),
-        Some(setting) => Err(setting.error("allowed only with SARSEN_DEV=on")),
+fn lifecycle_day(vars: &Variables, dev: bool) -> Result<DayLength, Error> {
+    match vars.value(&general::LIFECYCLE_DAY) {
+        Some(variable) if !dev => Err(variable.error("allowed only with SARSEN_DEV=on")),
+        _ => Ok(DayLength::new(vars.get(&general::LIFECYCLE_DAY)?).unwrap_or_default()),
     }
 }
 
-fn replication_queue_limit(settings: &Settings<'_>) -> Result<u64, Error> {
-    let parser = |text: &str| text.parse().ok().filter(|limit| *limit > 0);
-    match settings.value("REPLICATION_QUEUE_LIMIT") {
-        None => Ok(100_000),
-        Some(setting) => setting.parse_with(parser, "a positive number"),
-    }
-}
-
-fn metrics_access(settings: &Settings<'_>) -> Result<MetricsAccess, Error> {
-    let parser = |text: &str| match text.to_ascii_lowercase().as_str() {
-        "jwt" => Some(MetricsAccess::Token),
-        "public" => Some(MetricsAccess::Public),
-        _ => None,
-    };
-    match settings.value("PROMETHEUS_AUTH_TYPE") {
-        Some(setting) => setting.parse_with(parser, "jwt or public"),
-        None => Ok(MetricsAccess::Token),
-    }
-}
-
-fn cluster_secret(settings: &Settings<'_>) -> Result<Option<SecretBytes>, Error> {
-    let Some(setting) = settings.value_or_file("CLUSTER_SECRET")? else {
+fn cluster_secret(vars: &Variables) -> Result<Option<SecretBytes>, Error> {
+    let Some(setting) = vars.value_or_file(&general::CLUSTER_SECRET)? else {
         return Ok(None);
     };
     // The value is not echoed, because it may be the secret with a typo.
@@ -425,10 +356,10 @@ fn cluster_secret(settings: &Settings<'_>) -> Result<Option<SecretBytes>, Error>
 /// Validates `STORAGE_CLASS_OPTIMIZE`. Parity always increases while drives are offline, so
 /// `capacity` only adds a warning.
 fn check_storage_class_optimize(
-    settings: &Settings<'_>,
+    vars: &Variables,
     mut warnings: Vec<String>,
 ) -> Result<Vec<String>, Error> {
-    if let Some(setting) = settings.value("STORAGE_CLASS_OPTIMIZE") {
+    if let Some(setting) = vars.value(&storage_class::OPTIMIZE) {
         match setting.value.as_str() {
             "availability" => {}
             "capacity" => {
@@ -450,7 +381,7 @@ pub fn load(
     arguments: impl IntoIterator<Item = std::ffi::OsString>,
     environment: &dyn Environment,
 ) -> Result<Config, Error> {
-    match read(arguments, environment)? {
+    match read(arguments, environment, "")? {
         Command::Serve(config) => Ok(*config),
         other => panic!("{other:?} is not a server command"),
     }

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use notify::{COMMON_KEYS, Kind, LIMIT_KEY, TargetName, TargetSettings};
+use notify::{Kind, TargetName, TargetSettings};
+use settings::table::target;
 
-use crate::settings::PREFIXES;
+use crate::variables::PREFIXES;
 
-type Variables = BTreeMap<String, String>;
+type ValuesByName = BTreeMap<String, String>;
 
 /// Returns the name of a key's variable for the default target, without a prefix.
 fn variable_name(kind: Kind, key: &str) -> String {
@@ -22,7 +23,7 @@ fn target_id<'a>(variable: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// Returns the target ID and the value of each variable for `name`, in order of precedence.
-fn values<'a>(variables: &'a Variables, name: &str) -> Vec<(&'a str, &'a String)> {
+fn values<'a>(variables: &'a ValuesByName, name: &str) -> Vec<(&'a str, &'a String)> {
     let with_prefix = |prefix: &'static str| {
         variables.iter().filter_map(move |(variable, value)| {
             Some((target_id(variable.strip_prefix(prefix)?, name)?, value))
@@ -31,28 +32,21 @@ fn values<'a>(variables: &'a Variables, name: &str) -> Vec<(&'a str, &'a String)
     PREFIXES.into_iter().flat_map(with_prefix).collect()
 }
 
-/// Returns whether a variable, without its prefix, configures a supported kind of target.
-pub(crate) fn is_known_variable(variable: &str) -> bool {
-    Kind::ALL.into_iter().any(|kind| {
-        let keys = kind.keys().iter().map(|key| key.name);
-        let mut keys = keys
-            .chain(kind.variable_aliases().iter().copied())
-            .chain(COMMON_KEYS.iter().map(|key| key.name));
-        keys.any(|key| target_id(variable, &variable_name(kind, key)).is_some())
-    })
-}
-
 /// Reads the targets. `stored` holds the runtime settings as variables; `environment` overrides it.
 ///
 /// A target keeps the spelling of its ID in the environment. Stored IDs are in lower case.
-pub(crate) fn read(environment: &Variables, stored: &Variables) -> Vec<TargetSettings> {
+pub(crate) fn read(environment: &ValuesByName, stored: &ValuesByName) -> Vec<TargetSettings> {
     let mut targets: Vec<TargetSettings> = Vec::new();
     for kind in Kind::ALL {
         let ids = |variables| {
-            let keys = ["enable", kind.endpoint_key(), LIMIT_KEY]
-                .into_iter()
-                .chain(COMMON_KEYS.iter().map(|key| key.name));
-            let names = keys.map(move |key| variable_name(kind, key));
+            let keys = [
+                target::ENABLE.name,
+                kind.endpoint_key(),
+                target::QUEUE_LIMIT.name,
+                target::QUEUE_OVERFLOW.name,
+                target::BUCKETS.name,
+            ];
+            let names = keys.into_iter().map(move |key| variable_name(kind, key));
             names
                 .flat_map(move |name| values(variables, &name))
                 .map(|(id, _)| id)

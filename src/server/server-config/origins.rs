@@ -1,6 +1,8 @@
 //! The allowed CORS origins.
 
-use crate::settings::Settings;
+use settings::table::api;
+
+use crate::variables::Variables;
 
 const ANY: &str = "*";
 
@@ -11,9 +13,9 @@ pub struct CorsOrigins(Vec<String>);
 impl CorsOrigins {
     /// Reads the origins, allowing all by default. MinIO accepts any value, so invalid entries only
     /// cause a warning.
-    pub(crate) fn read(settings: &Settings<'_>, warnings: &mut Vec<String>) -> Self {
-        let Some(setting) = settings.value("API_CORS_ALLOW_ORIGIN") else {
-            return Self::parse(ANY);
+    pub(crate) fn read(vars: &Variables, warnings: &mut Vec<String>) -> Self {
+        let Some(setting) = vars.value(&api::CORS_ALLOW_ORIGIN) else {
+            return Self::parse(api::CORS_ALLOW_ORIGIN.default);
         };
         let origins = Self::parse(&setting.value);
         let is_invalid = |origin: &&String| {

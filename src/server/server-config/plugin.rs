@@ -1,43 +1,39 @@
 //! Configuration of MinIO's identity plugin, an external service that validates custom tokens.
 
-use std::collections::BTreeSet;
-
-use admin_api::PluginConfig;
 use auth::SecretKey;
+use iam::provider_config::PluginConfig;
+use settings::table::identity_plugin as keys;
 
 use crate::error::Error;
-use crate::settings::Setting;
-use crate::values::{parse_bool, parse_http_url, parse_names};
+use crate::variables::Variables;
 
-/// Reads the configuration, or `None` if it is unset or disabled. `value` takes names without
-/// `IDENTITY_PLUGIN_`.
+/// Reads the configuration, or `None` if it is unset or disabled.
 pub(crate) fn read(
-    value: &dyn Fn(&str) -> Option<Setting>,
+    vars: &Variables,
     warnings: &mut Vec<String>,
 ) -> Result<Option<PluginConfig>, Error> {
-    let enabled = match value("ENABLE") {
-        Some(setting) => setting.parse_with(parse_bool, "on or off")?,
-        None => true,
-    };
-    let Some(endpoint) = value("URL").filter(|_| enabled) else {
+    let enabled = vars.get(&keys::ENABLE)?;
+    let Some(endpoint) = vars.value(&keys::URL).filter(|_| enabled) else {
         return Ok(None);
     };
-    let policies = value("ROLE_POLICY");
-    let policies = policies.ok_or_else(|| endpoint.requires("IDENTITY_PLUGIN_ROLE_POLICY"))?;
-    let parse_policies = |text: &str| Some(parse_names(text)).filter(|names| !names.is_empty());
-    let policies: BTreeSet<String> = policies.parse_with(parse_policies, "a list of policies")?;
-    let uri = endpoint.parse_with(parse_http_url, "a URL")?;
+    let policies = vars.require(&keys::ROLE_POLICY, &endpoint)?;
+    let parse_policies = |text: &str| {
+        keys::ROLE_POLICY
+            .parse(text)
+            .filter(|names| !names.is_empty())
+    };
+    let policies = policies.parse_with(parse_policies, "a list of policies")?;
+    let uri = endpoint.parse(&keys::URL)?;
     if uri.scheme_str() == Some("http") {
         let name = &endpoint.name;
         warnings.push(format!(
             "{name} is plain HTTP: a man in the middle could read tokens and forge identities"
         ));
     }
-    let text = |name: &str| value(name).map(|setting| setting.value);
     Ok(Some(PluginConfig {
         url: uri,
-        authorization: text("AUTH_TOKEN").map(SecretKey::new),
-        role: text("ROLE_ID"),
+        authorization: vars.optional(&keys::AUTH_TOKEN)?.map(SecretKey::new),
+        role: vars.optional(&keys::ROLE_ID)?,
         policies,
     }))
 }
@@ -47,14 +43,8 @@ mod tests {
     use super::*;
 
     fn read_with(pairs: &[(&str, &str)]) -> Result<Option<PluginConfig>, String> {
-        let value = |key: &str| {
-            let (name, value) = pairs.iter().find(|(name, _)| *name == key)?;
-            Some(Setting {
-                name: format!("MINIO_IDENTITY_PLUGIN_{name}"),
-                value: (*value).to_owned(),
-            })
-        };
-        read(&value, &mut Vec::new()).map_err(|error| error.to_string())
+        let vars = Variables::for_group(&keys::GROUP, "", pairs);
+        read(&vars, &mut Vec::new()).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use server_host::secret::Secret;
+use settings::table::{acme, certs};
 
-use crate::acme::{self, AcmeConfig};
+use crate::acme::AcmeConfig;
 use crate::error::Error;
 use crate::identity;
-use crate::settings::Settings;
+use crate::variables::Variables;
 
 /// The locations of the server's certificates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +40,7 @@ pub enum Tls {
 ///
 /// A certificate without a key, or the reverse, is an error and never falls back to plain HTTP.
 pub(crate) fn read(
-    settings: &Settings<'_>,
+    vars: &Variables,
     certs_dir: Option<&str>,
     mode: Option<&str>,
 ) -> Result<Tls, Error> {
@@ -49,14 +50,14 @@ pub(crate) fn read(
             format!("{other:?} is not \"auto\""),
         ));
     }
-    let directories = search_dirs(settings, certs_dir)?;
+    let directories = search_dirs(vars, certs_dir)?;
     let home = |option: &str| {
         let problem = "HOME is not set: specify a directory for certificates with --certs-dir";
         let first = directories.first().cloned();
         first.ok_or_else(|| Error::setting(option, problem))
     };
-    let files = find_files(settings, &directories)?;
-    match (files, settings.value("ACME_DOMAINS")) {
+    let files = find_files(vars, &directories)?;
+    match (files, vars.value(&acme::DOMAINS)) {
         (Some(files), Some(domains)) => {
             let file = files.certificate.display();
             Err(domains.error(format!(
@@ -65,18 +66,16 @@ pub(crate) fn read(
         }
         (Some(files), None) => Ok(Tls::Files(files)),
         (None, Some(domains)) => {
-            let trusted = identity::trusted_ca_paths(settings, certs_dir)?;
-            let acme = acme::read(settings, &domains, home(&domains.name)?, trusted)?;
+            let trusted = identity::trusted_ca_paths(vars, certs_dir)?;
+            let acme = crate::acme::read(vars, &domains, home(&domains.name)?, trusted)?;
             Ok(Tls::Acme(Box::new(acme)))
         }
         (None, None) if mode.is_some() => Ok(Tls::Auto(home("--tls")?)),
         (None, None) => {
-            let acme_options = ["ACME_CHALLENGE", "ACME_DIRECTORY", "ACME_EAB", "ACME_EMAIL"];
-            let orphan = acme_options.iter().find_map(|name| settings.value(name));
-            orphan.map_or(
-                Ok(Tls::Plain),
-                |orphan| Err(orphan.requires("ACME_DOMAINS")),
-            )
+            let orphan = acme::GROUP.keys.iter().find_map(|key| vars.value(key));
+            orphan.map_or(Ok(Tls::Plain), |orphan| {
+                Err(orphan.requires(&acme::DOMAINS.variable()))
+            })
         }
     }
 }
@@ -95,27 +94,24 @@ pub(crate) fn check_directory(directory: &str) -> Result<(), Error> {
 }
 
 /// The password of encrypted private keys.
-pub(crate) fn password(settings: &Settings<'_>) -> Result<Option<Secret>, Error> {
-    let password = settings.value_or_file("CERT_PASSWD")?;
-    Ok(password.map(|password| Secret::new(password.value)))
+pub(crate) fn password(vars: &Variables) -> Result<Option<Secret>, Error> {
+    Ok(vars.optional(&certs::CERT_PASSWD)?.map(Secret::new))
 }
 
 /// Returns the explicitly configured files, or else the first pair found in `directories`.
 fn find_files(
-    settings: &Settings<'_>,
+    vars: &Variables,
     directories: &[PathBuf],
 ) -> Result<Option<CertificateFiles>, Error> {
-    let (configured, password) = (settings.value("SERVER_CERT_FILE"), password(settings)?);
-    match (configured, settings.value("SERVER_KEY_FILE")) {
-        (Some(certificate), Some(key)) => Ok(Some(CertificateFiles {
+    let password = password(vars)?;
+    match vars.pair(&certs::SERVER_CERT_FILE, &certs::SERVER_KEY_FILE)? {
+        Some((certificate, key)) => Ok(Some(CertificateFiles {
             certificate: certificate.value.into(),
             private_key: key.value.into(),
             extra_certs_dir: None,
             password,
         })),
-        (Some(setting), None) => Err(setting.requires("SERVER_KEY_FILE")),
-        (None, Some(setting)) => Err(setting.requires("SERVER_CERT_FILE")),
-        (None, None) => {
+        None => {
             let found = |directory: &PathBuf| find_pair(directory, password.clone()).transpose();
             directories.iter().find_map(found).transpose()
         }
@@ -124,8 +120,8 @@ fn find_files(
 
 /// Returns the configured certificate directory, or else the default directories of Sarsen and
 /// MinIO.
-fn search_dirs(settings: &Settings<'_>, certs_dir: Option<&str>) -> Result<Vec<PathBuf>, Error> {
-    let configured = settings.value("CERTS_DIR");
+fn search_dirs(vars: &Variables, certs_dir: Option<&str>) -> Result<Vec<PathBuf>, Error> {
+    let configured = vars.value(&certs::CERTS_DIR);
     let configured = match (certs_dir, configured) {
         (Some(flag), _) => Some(("--certs-dir".to_owned(), flag.to_owned())),
         (None, Some(setting)) => Some((setting.name, setting.value)),
@@ -137,17 +133,14 @@ fn search_dirs(settings: &Settings<'_>, certs_dir: Option<&str>) -> Result<Vec<P
             path.map_err(|error| Error::setting(name, error.to_string()))?,
         ]);
     }
-    let home = settings.value_by_full_name("HOME").map(PathBuf::from);
+    let home = vars.value_by_full_name("HOME").map(PathBuf::from);
     let defaults = |home: PathBuf| vec![home.join(".sarsen/certs"), home.join(".minio/certs")];
     Ok(home.map(defaults).unwrap_or_default())
 }
 
 /// Returns the directories of CAs that are trusted in addition to the system's.
-pub(crate) fn ca_dirs(
-    settings: &Settings<'_>,
-    certs_dir: Option<&str>,
-) -> Result<Vec<PathBuf>, Error> {
-    let directories = search_dirs(settings, certs_dir)?.into_iter();
+pub(crate) fn ca_dirs(vars: &Variables, certs_dir: Option<&str>) -> Result<Vec<PathBuf>, Error> {
+    let directories = search_dirs(vars, certs_dir)?.into_iter();
     Ok(directories.map(|directory| directory.join("CAs")).collect())
 }
 
@@ -187,9 +180,9 @@ mod tests {
             .iter()
             .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
             .collect();
-        let settings = Settings::new(&variables, Path::new("/nowhere")).unwrap();
+        let vars = Variables::new(&variables, Path::new("/nowhere")).unwrap();
         let certs_dir = certs_dir.map(|path| path.display().to_string());
-        read(&settings, certs_dir.as_deref(), mode).map_err(|error| error.to_string())
+        read(&vars, certs_dir.as_deref(), mode).map_err(|error| error.to_string())
     }
 
     #[test]

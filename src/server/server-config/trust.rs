@@ -5,15 +5,10 @@ use std::time::Duration;
 
 use auth::Network;
 use iam::Guardrails;
-use types::{RetentionPeriod, parse_duration};
+use settings::table::{api, limits, s3, sts};
 
 use crate::error::Error;
-use crate::settings::{Setting, Settings};
-use crate::values::parse_bool;
-
-/// The lowest staleness limit. Nodes confirm their cluster state every second, and a leader
-/// election takes several seconds.
-const STALENESS_MIN: Duration = Duration::from_secs(10);
+use crate::variables::Variables;
 
 /// The sources of identity information that a node trusts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,43 +24,20 @@ pub struct TrustConfig {
     pub guardrails: Guardrails,
 }
 
-pub(crate) fn read(settings: &Settings<'_>) -> Result<TrustConfig, Error> {
-    let proxies = |setting: Setting| {
-        let expected = "a list of addresses and networks such as 10.0.0.0/8";
-        setting.parse_with(TrustedProxies::parse, expected)
-    };
-    let staleness_max = |setting: Setting| {
-        let parse_interval =
-            |text: &str| parse_duration(text).filter(|time| *time >= STALENESS_MIN);
-        setting.parse_with(parse_interval, "a duration such as 5m, and at least 10s")
-    };
-    let proxies = settings.value("TRUSTED_PROXIES").map(proxies);
-    let staleness = settings.value("IDENTITY_MAX_STALENESS").map(staleness_max);
-    let root_access = settings
-        .value("API_ROOT_ACCESS")
-        .map(|setting| setting.parse_with(parse_bool, "on or off"));
+pub(crate) fn read(vars: &Variables) -> Result<TrustConfig, Error> {
+    let expected = "a list of addresses and networks such as 10.0.0.0/8";
+    let proxies = vars
+        .value(&s3::TRUSTED_PROXIES)
+        .map(|list| list.parse_with(TrustedProxies::parse, expected));
     Ok(TrustConfig {
-        root_disabled: root_access.transpose()? == Some(false),
-        guardrails: read_guardrails(settings)?,
+        root_disabled: !vars.get(&api::ROOT_ACCESS)?,
+        guardrails: Guardrails {
+            blocks_public_access: vars.get(&limits::BLOCK_PUBLIC_ACCESS)?,
+            max_retention: vars.get(&limits::MAX_RETENTION)?,
+        },
         proxies: proxies.transpose()?.unwrap_or_default(),
-        staleness_max: staleness.transpose()?,
+        staleness_max: vars.optional(&sts::IDENTITY_MAX_STALENESS)?,
     })
-}
-
-fn read_guardrails(settings: &Settings<'_>) -> Result<Guardrails, Error> {
-    let mut guardrails = Guardrails::default();
-    if let Some(setting) = settings.value("LIMITS_BLOCK_PUBLIC_ACCESS") {
-        guardrails.blocks_public_access = setting.parse_with(parse_bool, "on or off")?;
-    }
-    if let Some(setting) = settings.value("LIMITS_MAX_RETENTION") {
-        let parse = |text: &str| match text {
-            "off" => Some(None),
-            _ => RetentionPeriod::parse(text).map(Some),
-        };
-        guardrails.max_retention =
-            setting.parse_with(parse, "off, or a period such as 90d or 7y")?;
-    }
-    Ok(guardrails)
 }
 
 /// The networks of trusted proxies. Forwarding headers from any other source are ignored, because
@@ -98,8 +70,8 @@ mod tests {
 
     fn trust(name: &str, value: &str) -> Result<TrustConfig, String> {
         let variables = BTreeMap::from([(name.to_owned(), value.to_owned())]);
-        let settings = Settings::new(&variables, Path::new("/nowhere")).unwrap();
-        read(&settings).map_err(|error| error.to_string())
+        let vars = Variables::new(&variables, Path::new("/nowhere")).unwrap();
+        read(&vars).map_err(|error| error.to_string())
     }
 
     #[test]

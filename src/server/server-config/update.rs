@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use release::TrustedKeys;
-use types::parse_duration;
+use settings::UpdateMethod;
+use settings::table::updates;
 
 use crate::error::Error;
-use crate::settings::Settings;
-use crate::values::parse_bool;
-
-const DURATION_MAX: Duration = Duration::from_secs(24 * 3600);
+use crate::variables::Variables;
 
 /// How this node takes part in rolling updates.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,23 +33,9 @@ impl UpdateConfig {
     }
 }
 
-pub(crate) fn read(settings: &Settings<'_>) -> Result<UpdateConfig, Error> {
-    let duration = |name, min_s, default_s| {
-        let parse = |text: &str| {
-            parse_duration(text).filter(|it| it.as_secs() >= min_s && *it <= DURATION_MAX)
-        };
-        let expected = format!("a duration from {min_s}s to 24h");
-        let setting = settings.value(name);
-        setting.map_or(Ok(Duration::from_secs(default_s)), |it| {
-            it.parse_with(parse, &expected)
-        })
-    };
-    let is_external = |text: &str| matches!(text, "auto" | "external").then(|| text == "external");
-    let url = |text: &str| {
-        (text.starts_with("http://") || text.starts_with("https://")).then(|| text.to_owned())
-    };
-    let keys = match settings.value("UPDATE_MINISIGN_PUBKEY") {
-        Some(it) => it.parse_with(
+pub(crate) fn read(vars: &Variables) -> Result<UpdateConfig, Error> {
+    let keys = match vars.value(&updates::UPDATE_MINISIGN_PUBKEY) {
+        Some(keys) => keys.parse_with(
             TrustedKeys::parse,
             "a comma-separated list of minisign public keys",
         )?,
@@ -63,18 +47,13 @@ pub(crate) fn read(settings: &Settings<'_>) -> Result<UpdateConfig, Error> {
         })?,
     };
     Ok(UpdateConfig {
-        is_enabled: settings
-            .value("UPDATE")
-            .map_or(Ok(true), |it| it.parse_with(parse_bool, "on or off"))?,
-        is_external: settings.value("UPDATE_METHOD").map_or(Ok(false), |it| {
-            it.parse_with(is_external, "auto or external")
-        })?,
-        url: settings
-            .value("UPDATE_URL")
-            .map(|it| it.parse_with(url, "an http or https URL"))
-            .transpose()?,
+        is_enabled: vars.get(&updates::UPDATE)?,
+        is_external: vars.get(&updates::UPDATE_METHOD)? == UpdateMethod::External,
+        url: vars
+            .optional(&updates::UPDATE_URL)?
+            .map(|url| url.to_string()),
         keys,
-        timeout: duration("UPDATE_TIMEOUT", 5, 120)?,
-        observation_period: duration("UPDATE_OBSERVATION_PERIOD", 0, 10)?,
+        timeout: vars.get(&updates::UPDATE_TIMEOUT)?,
+        observation_period: vars.get(&updates::UPDATE_OBSERVATION_PERIOD)?,
     })
 }

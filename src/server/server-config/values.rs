@@ -1,11 +1,9 @@
-//! Parsers for configuration values: addresses, booleans and secrets.
+//! Parsers for configuration values: addresses and secrets.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http::Uri;
 
 /// A 32-byte key or key derivation secret. `Debug` does not print it.
 #[derive(Clone, PartialEq, Eq)]
@@ -72,29 +70,6 @@ pub(crate) fn is_host(text: &str) -> bool {
         (1..=63).contains(&label.len()) && label.bytes().all(legal) && !label.starts_with('-')
     };
     text.len() <= 253 && text.split('.').all(label)
-}
-
-/// Parses `on`, `off` and their common synonyms.
-pub(crate) fn parse_bool(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "on" | "true" | "1" | "yes" | "enable" | "enabled" => Some(true),
-        "off" | "false" | "0" | "no" | "disable" | "disabled" => Some(false),
-        _ => None,
-    }
-}
-
-/// Parses a comma-separated list of names.
-pub(crate) fn parse_names(text: &str) -> BTreeSet<String> {
-    let names = text.split(',').map(str::trim);
-    let names = names.filter(|name| !name.is_empty());
-    names.map(str::to_owned).collect()
-}
-
-/// Parses an HTTP or HTTPS URL.
-pub(crate) fn parse_http_url(text: &str) -> Option<Uri> {
-    let url: Uri = text.parse().ok()?;
-    let is_http = matches!(url.scheme_str(), Some("http" | "https"));
-    (is_http && url.host().is_some()).then_some(url)
 }
 
 #[cfg(test)]

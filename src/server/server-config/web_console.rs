@@ -3,15 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use admin_api::SESSION_DURATION_RANGE;
 use http::Uri;
-use types::parse_duration;
+use settings::table::{console, general};
 
 use crate::error::Error;
-use crate::settings::{Setting, Settings};
-use crate::values::{Address, parse_bool, parse_http_url};
-
-const DEFAULT_SESSION_DURATION: Duration = Duration::from_secs(12 * 3600);
+use crate::values::Address;
+use crate::variables::{Variable, Variables};
 
 /// Configuration of the web console.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,46 +37,26 @@ impl ConsoleConfig {
 
 /// Reads the configuration. `flag` is the value of `--console-address`.
 pub(crate) fn read(
-    settings: &Settings<'_>,
+    vars: &Variables,
     flag: Option<&str>,
     dev: bool,
 ) -> Result<ConsoleConfig, Error> {
-    let is_on = |name| match settings.value(name) {
-        Some(setting) => setting.parse_with(parse_bool, "on or off"),
-        None => Ok(true),
-    };
-    let url = |name| {
-        let parse = |it: Setting| it.parse_with(parse_base_url, "an HTTP(S) URL without a query");
-        settings.value(name).map(parse).transpose()
-    };
-    let flag = flag.map(|value| Setting {
-        name: "--console-address".to_owned(),
-        value: value.to_owned(),
-    });
-    let address = flag.or_else(|| settings.value("CONSOLE_ADDRESS"));
-    let address = address.map(|it| it.parse_with(Address::parse, "HOST:PORT or :PORT"));
-    let parse_lifetime =
-        |text: &str| parse_duration(text).filter(|it| SESSION_DURATION_RANGE.contains(it));
-    let duration = settings.value("BROWSER_SESSION_DURATION");
-    let duration = duration.map(|it| it.parse_with(parse_lifetime, "a duration from 15m to 8760h"));
-    let assets_dir = match settings.value("CONSOLE_DIR") {
-        Some(setting) if !dev => return Err(setting.requires("DEV")),
+    let flag = flag.map(|value| Variable::new("--console-address", value));
+    let address = flag.or_else(|| vars.value(&console::CONSOLE_ADDRESS));
+    let address = address.map(|address| address.parse_with(Address::parse, "HOST:PORT or :PORT"));
+    let assets_dir = match vars.value(&console::CONSOLE_DIR) {
+        Some(setting) if !dev => return Err(setting.requires(&general::DEV.variable())),
         setting => setting.map(|setting| setting.value.into()),
     };
-    let is_enabled = is_on("BROWSER")?;
+    let is_enabled = vars.get(&console::BROWSER)?;
     Ok(ConsoleConfig {
         address: address.transpose()?.filter(|_| is_enabled),
-        public_url: url("BROWSER_REDIRECT_URL")?,
-        server_url: url("SERVER_URL")?,
-        redirects_browsers: is_on("BROWSER_REDIRECT")?,
-        session_duration: duration.transpose()?.unwrap_or(DEFAULT_SESSION_DURATION),
+        public_url: vars.optional(&console::BROWSER_REDIRECT_URL)?,
+        server_url: vars.optional(&console::SERVER_URL)?,
+        redirects_browsers: vars.get(&console::BROWSER_REDIRECT)?,
+        session_duration: vars.get(&console::BROWSER_SESSION_DURATION)?,
         assets_dir,
     })
-}
-
-fn parse_base_url(text: &str) -> Option<Uri> {
-    let url = parse_http_url(&format!("{}/", text.trim_end_matches('/')));
-    url.filter(|_| !text.contains(['?', '#', '@']))
 }
 
 #[cfg(test)]
@@ -91,8 +68,8 @@ mod tests {
 
     fn read_with(name: &str, value: &str) -> Result<ConsoleConfig, Error> {
         let variables = BTreeMap::from([(format!("MINIO_{name}"), value.to_owned())]);
-        let settings = Settings::new(&variables, Path::new("/nowhere")).unwrap();
-        read(&settings, Some(":9001"), false)
+        let vars = Variables::new(&variables, Path::new("/nowhere")).unwrap();
+        read(&vars, Some(":9001"), false)
     }
 
     #[test]

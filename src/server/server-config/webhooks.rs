@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use http::Uri;
 use server_host::secret::Secret;
-use types::parse_duration;
+use settings::Group;
+use settings::table::{LOGGER_WEBHOOK, audit_webhook as keys, telemetry};
 
 use crate::error::Error;
 use crate::identity::trusted_ca_paths;
-use crate::settings::Settings;
-use crate::values::parse_bool;
+use crate::variables::Variables;
 
 /// Default queue sizes in records, for in-memory and on-disk queues.
 const MEMORY_QUEUE_SIZE: usize = 10_000;
@@ -54,80 +54,57 @@ pub struct Webhook {
     pub timeout: Duration,
 }
 
-pub(crate) fn read(settings: &Settings<'_>, certs_dir: Option<&str>) -> Result<Webhooks, Error> {
+pub(crate) fn read(vars: &Variables, certs_dir: Option<&str>) -> Result<Webhooks, Error> {
     Ok(Webhooks {
-        audit: read_targets(settings, "AUDIT_WEBHOOK")?,
-        audit_file: settings.value("AUDIT_FILE").map(|file| file.value.into()),
-        log: read_targets(settings, "LOGGER_WEBHOOK")?,
-        ca_paths: trusted_ca_paths(settings, certs_dir)?,
+        audit: read_targets(vars, &keys::GROUP)?,
+        audit_file: vars.optional(&telemetry::AUDIT_FILE)?,
+        log: read_targets(vars, &LOGGER_WEBHOOK)?,
+        ca_paths: trusted_ca_paths(vars, certs_dir)?,
     })
 }
 
-fn read_targets(settings: &Settings<'_>, prefix: &str) -> Result<Vec<Webhook>, Error> {
-    let mut targets = settings.targets(&format!("{prefix}_ENABLE"));
-    targets.extend(settings.targets(&format!("{prefix}_ENDPOINT")));
+fn read_targets(vars: &Variables, group: &'static Group) -> Result<Vec<Webhook>, Error> {
+    let mut targets = vars.targets(&group.variable(&keys::ENABLE));
+    targets.extend(vars.targets(&group.variable(&keys::ENDPOINT)));
     let targets = targets.into_iter();
-    let webhooks = targets.map(|target| read_target(settings, prefix, &target));
+    let webhooks = targets.map(|target| read_target(vars, group, &target));
     webhooks.filter_map(Result::transpose).collect()
 }
 
 /// Reads one webhook, or `None` if it is unset or disabled.
 fn read_target(
-    settings: &Settings<'_>,
-    prefix: &str,
+    vars: &Variables,
+    group: &'static Group,
     target: &str,
 ) -> Result<Option<Webhook>, Error> {
-    let name = |option: &str| format!("{prefix}_{option}{target}");
-    let value = |option: &str| settings.value(&name(option));
-    let enable = value("ENABLE");
-    if let Some(enable) = &enable
-        && !enable.parse_with(parse_bool, "on or off")?
-    {
-        return Ok(None);
+    let vars = vars.scoped(group, target);
+    if let Some(enable) = vars.value(&keys::ENABLE) {
+        if !enable.parse(&keys::ENABLE)? {
+            return Ok(None);
+        }
+        vars.require(&keys::ENDPOINT, &enable)?;
     }
-    let Some(endpoint) = value("ENDPOINT") else {
-        return enable.map_or(Ok(None), |enable| Err(enable.requires(&name("ENDPOINT"))));
+    let Some(endpoint) = vars.optional(&keys::ENDPOINT)? else {
+        return Ok(None);
     };
-    let url = |text: &str| {
-        let url: Uri = text.parse().ok()?;
-        let is_http = matches!(url.scheme_str(), Some("http" | "https"));
-        (is_http && url.host().is_some()).then_some(url)
-    };
-    let time = |option: &str, default: u64| match value(option) {
-        Some(setting) => setting.parse_with(parse_duration, "a duration such as 5s"),
-        None => Ok(Duration::from_secs(default)),
-    };
-    let count = |option: &str| {
-        let count =
-            value(option).map(|setting| setting.parse_with(|text| text.parse().ok(), "a number"));
-        count
-            .transpose()
-            .map(|count: Option<u32>| count.filter(|count| *count > 0))
-    };
-    let certificate = match (value("CLIENT_CERT"), value("CLIENT_KEY")) {
-        (Some(certificate), Some(key)) => Some((certificate.value.into(), key.value.into())),
-        (None, None) => None,
-        (Some(lone), None) => return Err(lone.requires(&name("CLIENT_KEY"))),
-        (None, Some(lone)) => return Err(lone.requires(&name("CLIENT_CERT"))),
-    };
-    let size = |option: &str| count(option).map(|size| usize::try_from(size?).ok());
-    let queue_dir = value("QUEUE_DIR").map(|setting| PathBuf::from(setting.value));
-    let default_size = if queue_dir.is_some() || prefix == "AUDIT_WEBHOOK" {
-        DISK_QUEUE_SIZE
-    } else {
-        MEMORY_QUEUE_SIZE
+    let certificate = vars.pair(&keys::CLIENT_CERT, &keys::CLIENT_KEY)?;
+    let queue_dir = vars.optional(&keys::QUEUE_DIR)?;
+    let queue_size = match vars.optional(&keys::QUEUE_SIZE)? {
+        Some(size @ 1..) => size as usize,
+        _ if queue_dir.is_some() || *group == keys::GROUP => DISK_QUEUE_SIZE,
+        _ => MEMORY_QUEUE_SIZE,
     };
     Ok(Some(Webhook {
-        name: format!("{}{target}", prefix.to_ascii_lowercase()),
-        endpoint: endpoint.parse_with(url, "a URL with http:// or https://")?,
-        token: value("AUTH_TOKEN").map(|token| Secret::new(token.value)),
-        certificate,
-        batch_size: size("BATCH_SIZE")?.unwrap_or(1),
-        queue_size: size("QUEUE_SIZE")?.unwrap_or(default_size),
+        name: format!("{}{target}", group.name),
+        endpoint,
+        token: vars.optional(&keys::AUTH_TOKEN)?.map(Secret::new),
+        certificate: certificate.map(|(chain, key)| (chain.value.into(), key.value.into())),
+        batch_size: vars.get(&keys::BATCH_SIZE)?.max(1) as usize,
+        queue_size,
         queue_dir,
-        retries_max: count("MAX_RETRY")?,
-        retry_interval: time("RETRY_INTERVAL", 3)?,
-        timeout: time("HTTP_TIMEOUT", 5)?,
+        retries_max: Some(vars.get(&keys::MAX_RETRY)?).filter(|count| *count > 0),
+        retry_interval: vars.get(&keys::RETRY_INTERVAL)?,
+        timeout: vars.get(&keys::HTTP_TIMEOUT)?,
     }))
 }
 
@@ -144,9 +121,9 @@ mod tests {
             .iter()
             .map(|(key, value)| (name(key), (*value).to_owned()));
         let variables: BTreeMap<String, String> = pairs.collect();
-        let settings = Settings::new(&variables, Path::new("/nowhere")).unwrap();
-        settings.check_names().map_err(|error| error.to_string())?;
-        let read = read(&settings, None).map_err(|error| error.to_string())?;
+        let vars = Variables::new(&variables, Path::new("/nowhere")).unwrap();
+        vars.check_names().map_err(|error| error.to_string())?;
+        let read = read(&vars, None).map_err(|error| error.to_string())?;
         Ok(read.audit)
     }
 

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use admin_api::Settings;
 use cluster_state::{ClusterState, Revision};
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
@@ -10,6 +9,7 @@ use iam::IncomingBody;
 use parking_lot::RwLock;
 use server_config::Config;
 use server_http::listen::{Caller, Service};
+use settings::Settings;
 
 /// Applies the runtime settings to the startup configuration. Ignores them if they are invalid.
 pub fn effective_config(base: &Config, settings: &Revision) -> Config {

@@ -29,7 +29,7 @@ fn main() -> ExitCode {
     if let Some(exit) = process.supervise() {
         return exit.unwrap_or_else(|error| fail(&format!("cannot restart: {error}"), 1));
     }
-    let command = match read(arguments, &ProcessEnvironment) {
+    let command = match read(arguments, &ProcessEnvironment, &cli::command_summary()) {
         Ok(command) => command,
         Err(ConfigError::Help(text)) => {
             // A closed pipe, as with `head`, is not an error.

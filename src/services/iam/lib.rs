@@ -33,6 +33,7 @@ mod incoming;
 mod key_owner;
 mod pause;
 mod policy_cache;
+pub mod provider_config;
 mod request;
 mod request_context;
 mod request_info;

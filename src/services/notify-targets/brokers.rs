@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use url::Url;
 
-use crate::keys::Kind;
+use crate::kind::Kind;
 use crate::message::{Message, Outcome, SendError};
 use crate::target::{CONNECT_TIMEOUT, SEND_TIMEOUT, Transport, unavailable, with_timeout};
 use crate::tls::TlsSettings;
@@ -258,39 +258,6 @@ fn parse_address(key: &'static str, text: &str, port: u16) -> Result<Address, Se
     let url = url.filter(|_| !text.contains(['/', '@', '?', '#']));
     let url = url.ok_or_else(|| invalid(key, "must be HOST:PORT"))?;
     Address::from_url(key, &url, port)
-}
-
-/// Parses a duration of at most 12 hours. Returns `None` if it is unset or zero.
-fn parse_interval(values: Values<'_>, key: &'static str) -> Result<Option<Duration>, SettingError> {
-    let parser = |text: &str| {
-        // MinIO reads a bare number as seconds.
-        let seconds = text.parse().ok().map(Duration::from_secs);
-        let interval = seconds.or_else(|| types::parse_duration(text));
-        interval.filter(|interval| *interval <= Duration::from_hours(12))
-    };
-    let interval = values.parse(key, "a duration such as 30s, and at most 12h", parser)?;
-    Ok(interval.filter(|interval| !interval.is_zero()))
-}
-
-/// How a database stores events.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Format {
-    /// One entry per object, with its last event.
-    Namespace,
-    /// One entry per event.
-    Access,
-}
-
-impl Format {
-    fn parse(values: Values<'_>) -> Result<Self, SettingError> {
-        let parser = |text: &str| match text.to_ascii_lowercase().as_str() {
-            "namespace" => Some(Self::Namespace),
-            "access" => Some(Self::Access),
-            _ => None,
-        };
-        let format = values.parse("format", "namespace or access", parser)?;
-        Ok(format.unwrap_or(Self::Namespace))
-    }
 }
 
 /// Returns the JSON document that databases store.

@@ -2,9 +2,11 @@
 
 use std::fmt;
 
+use settings::table::target;
+
 #[cfg(feature = "brokers")]
 use crate::brokers::BrokerSettings;
-use crate::keys::Kind;
+use crate::kind::Kind;
 use crate::values::{SettingError, Values};
 use crate::webhook::WebhookSettings;
 
@@ -39,8 +41,8 @@ impl TargetConfig {
         lookup: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Option<Self>, SettingError> {
         let values = Values(lookup);
-        let is_enabled = match values.get("enable") {
-            Some(_) => values.flag("enable")?,
+        let is_enabled = match values.optional(&target::ENABLE)? {
+            Some(is_enabled) => is_enabled,
             None => values.get(kind.endpoint_key()).is_some(),
         };
         if !is_enabled {
@@ -63,7 +65,7 @@ impl TargetConfig {
                 return Err(crate::values::invalid(kind.endpoint_key(), problem));
             }
         };
-        let queue_limit = match values.number("queue_limit", u64::MAX)? {
+        let queue_limit = match values.read(&target::QUEUE_LIMIT)? {
             0 => DEFAULT_QUEUE_LIMIT,
             limit => limit,
         };

@@ -20,7 +20,7 @@
 #[cfg(feature = "brokers")]
 mod brokers;
 mod config;
-mod keys;
+mod kind;
 mod message;
 mod target;
 #[cfg(test)]
@@ -30,7 +30,7 @@ mod values;
 mod webhook;
 
 pub use self::config::TargetConfig;
-pub use self::keys::{Kind, SettingKey};
+pub use self::kind::Kind;
 pub use self::message::{Message, NamespaceChange, SendError};
 pub use self::target::Target;
-pub use self::values::SettingError;
+pub use self::values::{SettingError, Values};

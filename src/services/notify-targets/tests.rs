@@ -16,8 +16,8 @@ use crate::{Kind, Message, SendError, SettingError, Target, TargetConfig};
 /// Parses `KEY=VALUE` pairs that are separated by `;`. The last value of a key applies.
 pub(crate) fn parse(kind: Kind, text: &str) -> Result<Option<TargetConfig>, SettingError> {
     TargetConfig::parse(kind, &|key| {
-        let is_listed = kind.keys().iter().any(|known| known.name == key);
-        assert!(is_listed || kind.variable_aliases().contains(&key), "{key}");
+        let is_listed = kind.group().keys.iter().any(|known| known.name == key);
+        assert!(is_listed, "{key}");
         let mut pairs = text.rsplit(';').filter_map(|pair| pair.split_once('='));
         Some(pairs.find(|(name, _)| *name == key)?.1.to_owned())
     })

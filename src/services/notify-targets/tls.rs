@@ -10,6 +10,7 @@ use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use settings::table::target;
 
 use crate::values::{SettingError, Values, invalid};
 
@@ -80,7 +81,7 @@ impl TlsSettings {
             (Some(certificate), Some(key)) => Some((certificate, key)),
         };
         Ok(Self {
-            skip_verify: values.flag("tls_skip_verify")?,
+            skip_verify: values.read(&target::TLS_SKIP_VERIFY)?,
             ca_file: None,
             skip_name: false,
             identity,
@@ -117,4 +118,5 @@ impl TlsSettings {
 }
 
 /// The usual keys of a client certificate and its private key.
-pub(crate) const IDENTITY_KEYS: [&str; 2] = ["client_cert", "client_key"];
+pub(crate) const IDENTITY_KEYS: [&str; 2] =
+    [target::CLIENT_CERT.key.name, target::CLIENT_KEY.key.name];

@@ -1,9 +1,9 @@
 //! Typed access to the settings of one target.
 
 use std::fmt;
-use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
+use settings::Setting;
 use url::Url;
 
 /// An invalid setting.
@@ -23,7 +23,7 @@ pub(crate) fn invalid(key: &'static str, problem: impl Into<String>) -> SettingE
 
 /// The unparsed values of a target, by key name.
 #[derive(Clone, Copy)]
-pub(crate) struct Values<'a>(pub(crate) &'a dyn Fn(&str) -> Option<String>);
+pub struct Values<'a>(pub &'a dyn Fn(&str) -> Option<String>);
 
 impl Values<'_> {
     /// Returns the value of `key`. An empty value counts as unset.
@@ -48,24 +48,22 @@ impl Values<'_> {
         self.get(key).map(parse).transpose()
     }
 
-    /// Parses a switch that is off by default.
-    pub(crate) fn flag(self, key: &'static str) -> Result<bool, SettingError> {
-        let parser = |text: &str| match text.to_ascii_lowercase().as_str() {
-            "on" | "true" | "1" | "yes" | "enable" | "enabled" => Some(true),
-            "off" | "false" | "0" | "no" | "disable" | "disabled" => Some(false),
-            _ => None,
-        };
-        Ok(self.parse(key, "on or off", parser)?.unwrap_or(false))
+    /// Returns the value of `setting`, or its default if it has one.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the value is invalid.
+    pub fn optional<T>(self, setting: &Setting<T>) -> Result<Option<T>, SettingError> {
+        let value = self.parse(setting.name, &setting.expected(), |text| {
+            setting.parse(text)
+        })?;
+        Ok(value.or_else(|| setting.default_value()))
     }
 
-    /// Parses a number from 0, the default, to `max`.
-    pub(crate) fn number<T>(self, key: &'static str, max: T) -> Result<T, SettingError>
-    where
-        T: FromStr + PartialOrd + Default + fmt::Display,
-    {
-        let parser = |text: &str| text.parse().ok().filter(|number| *number <= max);
-        let number = self.parse(key, &format!("a number from 0 to {max}"), parser)?;
-        Ok(number.unwrap_or_default())
+    /// Like [`Self::optional`], but a setting without a default must be set.
+    pub(crate) fn read<T>(self, setting: &Setting<T>) -> Result<T, SettingError> {
+        self.optional(setting)?
+            .ok_or_else(|| invalid(setting.name, "must be set"))
     }
 
     /// Parses a required URL with one of `schemes`.

@@ -11,6 +11,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use http_client::Client;
 use rustls::ClientConfig;
+use settings::table::notify_webhook as keys;
 use tokio::sync::Semaphore;
 use url::{Position, Url};
 
@@ -41,12 +42,12 @@ pub(crate) struct WebhookSettings {
 
 impl WebhookSettings {
     pub(crate) fn parse(values: Values<'_>) -> Result<Self, SettingError> {
-        let url = values.url("endpoint", &["http", "https"])?;
+        let url = values.url(keys::ENDPOINT.name, &["http", "https"])?;
         let location = &url[Position::BeforeHost..Position::AfterQuery];
         let uri = format!("{}://{location}", url.scheme()).parse();
         Ok(Self {
-            address: Address::from_url("endpoint", &url, 80)?,
-            uri: uri.map_err(|_| invalid("endpoint", "must be a valid URL"))?,
+            address: Address::from_url(keys::ENDPOINT.name, &url, 80)?,
+            uri: uri.map_err(|_| invalid(keys::ENDPOINT.name, "must be a valid URL"))?,
             authorization: parse_authorization(values, &url)?,
             tls: TlsSettings::parse(values, IDENTITY_KEYS, url.scheme() == "https")?,
         })
@@ -54,7 +55,7 @@ impl WebhookSettings {
 }
 
 fn parse_authorization(values: Values<'_>, url: &Url) -> Result<Option<HeaderValue>, SettingError> {
-    let header = match values.get("auth_token") {
+    let header = match values.get(keys::AUTH_TOKEN.name) {
         Some(token) if token.trim().contains(' ') => token,
         Some(token) => format!("Bearer {}", token.trim()),
         None if url.username().is_empty() && url.password().is_none() => return Ok(None),
@@ -64,7 +65,7 @@ fn parse_authorization(values: Values<'_>, url: &Url) -> Result<Option<HeaderVal
         }
     };
     let mut header = HeaderValue::from_str(&header)
-        .map_err(|_| invalid("auth_token", "must not contain control characters"))?;
+        .map_err(|_| invalid(keys::AUTH_TOKEN.name, "must not contain control characters"))?;
     header.set_sensitive(true);
     Ok(Some(header))
 }

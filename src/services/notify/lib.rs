@@ -35,6 +35,6 @@ pub use event::Occurrence;
 pub use listeners::{EventObject, ListenRequest, Listeners, subject_of_line};
 pub use name::TargetName;
 pub use notifier::{Notifier, find_subscriber};
-pub use notify_targets::{Kind, SettingError, SettingKey, Target};
-pub use settings::{COMMON_KEYS, LIMIT_KEY, TargetSettings};
+pub use notify_targets::{Kind, SettingError, Target};
+pub use settings::TargetSettings;
 pub use store::{QueueAction, QueueReport, QueueSelection};

@@ -1,32 +1,11 @@
 //! The settings of one target.
 
-use notify_targets::{SettingError, SettingKey, TargetConfig};
+use notify_targets::{SettingError, TargetConfig, Values};
+use settings::Overflow;
+use settings::table::target;
 use store::{BacklogLimit, WhenFull};
 
 use crate::name::TargetName;
-
-/// The setting for the length of the backlog.
-pub const LIMIT_KEY: &str = "queue_limit";
-
-/// The settings that every kind of target has in addition to its own.
-pub const COMMON_KEYS: &[SettingKey] = &[OVERFLOW_KEY, BUCKETS_KEY];
-
-const BUCKETS_KEY: SettingKey = SettingKey {
-    name: "buckets",
-    default: "",
-    kind: "csv",
-    description: "buckets that may use this target, such as photos,team-a-*; all by default",
-};
-
-/// The policy for a full backlog.
-///
-/// Its default is empty rather than `drop`, because setting it also allows a small `queue_limit`.
-const OVERFLOW_KEY: SettingKey = SettingKey {
-    name: "queue_overflow",
-    default: "",
-    kind: "reject|drop",
-    description: "at queue_limit, drop new events (the default), or reject the writes that cause them",
-};
 
 /// The limit of a target without valid settings for it.
 pub(crate) const DEFAULT_LIMIT: BacklogLimit = BacklogLimit {
@@ -53,12 +32,12 @@ impl TargetSettings {
     /// Parses the values that `lookup` returns for keys such as `endpoint`.
     pub fn parse(name: TargetName, lookup: &dyn Fn(&str) -> Option<String>) -> Self {
         // Leaving out the limit makes `config` compare equal if only the limit changes.
-        let without_limit = |key: &str| lookup(key).filter(|_| key != LIMIT_KEY);
+        let without_limit = |key: &str| lookup(key).filter(|_| key != target::QUEUE_LIMIT.name);
         let config = TargetConfig::parse(name.kind, &without_limit);
         let (limit, error) = parse_limit(lookup);
         let (buckets, buckets_error) = parse_buckets(lookup);
         let config = error.or(buckets_error).map_or(config, Err);
-        let defining_keys = ["enable", name.kind.endpoint_key()];
+        let defining_keys = [target::ENABLE.name, name.kind.endpoint_key()];
         Self {
             is_defined: defining_keys.into_iter().any(|key| lookup(key).is_some()),
             name,
@@ -78,7 +57,7 @@ impl TargetSettings {
 
 /// Returns the valid bucket patterns, and an error if there are others.
 fn parse_buckets(lookup: &dyn Fn(&str) -> Option<String>) -> (Vec<String>, Option<SettingError>) {
-    let text = lookup(BUCKETS_KEY.name).filter(|text| !text.is_empty());
+    let text = lookup(target::BUCKETS.name).filter(|text| !text.is_empty());
     let patterns = text
         .as_deref()
         .unwrap_or("*")
@@ -88,7 +67,7 @@ fn parse_buckets(lookup: &dyn Fn(&str) -> Option<String>) -> (Vec<String>, Optio
     let (valid, invalid): (Vec<_>, Vec<_>) =
         patterns.partition(|it| !it.is_empty() && it.chars().all(is_allowed));
     let error = invalid.first().map(|_| SettingError {
-        key: BUCKETS_KEY.name,
+        key: target::BUCKETS.name,
         problem: "must be bucket names or patterns with *, separated by commas".to_owned(),
     });
     (valid, error)
@@ -96,27 +75,19 @@ fn parse_buckets(lookup: &dyn Fn(&str) -> Option<String>) -> (Vec<String>, Optio
 
 /// Returns the limit and the first invalid setting, whose default applies instead.
 fn parse_limit(lookup: &dyn Fn(&str) -> Option<String>) -> (BacklogLimit, Option<SettingError>) {
-    let value = |key| lookup(key).filter(|text| !text.is_empty());
-    let invalid = |key, expected| SettingError {
-        key,
-        problem: format!("must be {expected}"),
-    };
-    let count = value(LIMIT_KEY).map_or(Ok(0), |text| text.parse::<u64>());
-    let count = count.map_err(|_| invalid(LIMIT_KEY, "a number of events"));
-    let policy = match value(OVERFLOW_KEY.name).as_deref() {
-        None => Ok(None),
-        Some("reject") => Ok(Some(WhenFull::Refuse)),
-        Some("drop") => Ok(Some(WhenFull::Drop)),
-        Some(_) => Err(invalid(OVERFLOW_KEY.name, "reject or drop")),
-    };
+    let count = Values(lookup).optional(&target::QUEUE_LIMIT);
+    let policy = Values(lookup).optional(&target::QUEUE_OVERFLOW);
     let chosen = policy.clone().unwrap_or_default();
     let entries_max = match count {
-        Ok(0) | Err(_) => DEFAULT_LIMIT.entries_max,
-        Ok(count) if chosen.is_some() => count,
+        Ok(None | Some(0)) | Err(_) => DEFAULT_LIMIT.entries_max,
+        Ok(Some(count)) if chosen.is_some() => count,
         // Settings for MinIO often have a limit such as 10, which any burst of writes exceeds.
-        Ok(count) => count.max(DEFAULT_LIMIT.entries_max),
+        Ok(Some(count)) => count.max(DEFAULT_LIMIT.entries_max),
     };
-    let when_full = chosen.unwrap_or(DEFAULT_LIMIT.when_full);
+    let when_full = match chosen {
+        Some(Overflow::Reject) => WhenFull::Refuse,
+        Some(Overflow::Drop) | None => WhenFull::Drop,
+    };
     (
         BacklogLimit {
             entries_max,

@@ -3,15 +3,13 @@
 use admin_types::config::{IdpConfig, IdpSetting, IdpSummary};
 use http::Method;
 use s3_types::{ErrorCode, S3Error};
+use settings::table::identity_openid;
+use settings::{DEFAULT_TARGET, Group, Key, Section, Settings, subsystems};
 
-use crate::config::{sections, stored_settings, update_settings};
+use crate::config::{config_error, sections, stored_settings, update_settings};
 use crate::context::AdminContext;
 use crate::providers::ROLE_ARN_PREFIX;
 use crate::response::AdminResponse;
-use crate::settings::{
-    DEFAULT_TARGET, ENDPOINT_KEYS, SUBSYSTEMS, Section, SettingKey, Settings, Subsystem,
-    config_error,
-};
 
 /// Prefix of the names of identity provider subsystems.
 const PREFIX: &str = "identity_";
@@ -26,10 +24,10 @@ pub(crate) enum IdpOp {
     Update(Section),
     Remove(Section),
     Info(Section),
-    List(&'static Subsystem),
+    List(&'static Group),
 }
 
-fn kind(subsystem: &Subsystem) -> String {
+fn kind(subsystem: &Group) -> String {
     subsystem.name.trim_start_matches(PREFIX).to_owned()
 }
 
@@ -37,13 +35,14 @@ impl IdpOp {
     /// Parses the path after `idp-config/`. Returns `None` for an unknown route.
     pub(crate) fn parse(method: &Method, path: &str) -> Result<Option<Self>, S3Error> {
         let (idp_type, name) = path.split_once('/').unwrap_or((path, ""));
-        let mut kinds = SUBSYSTEMS.iter();
+        let mut kinds = subsystems();
         let subsystem = kinds.find(|def| def.name.strip_prefix(PREFIX) == Some(idp_type));
         let subsystem = subsystem.ok_or(ErrorCode::XMinioAdminConfigInvalidIDPType)?;
         if name.is_empty() {
             return Ok((*method == Method::GET).then_some(Self::List(subsystem)));
         }
-        let section = Section::parse(&format!("{}:{name}", subsystem.name))?;
+        let section =
+            Section::parse(&format!("{}:{name}", subsystem.name)).map_err(config_error)?;
         Ok(match method.as_str() {
             "GET" => Some(Self::Info(section)),
             "PUT" => Some(Self::Add(section)),
@@ -90,20 +89,21 @@ impl IdpOp {
                 Err(ErrorCode::XMinioAdminConfigIDPCfgNameDoesNotExist.into())
             }
             Self::Remove(section) => {
-                update_settings(ctx, |settings| settings.reset(&section.to_string())).await
+                update_settings(ctx, |settings| {
+                    settings.reset(&section.to_string()).map_err(config_error)
+                })
+                .await
             }
             Self::Update(section) => {
                 let line = config_line(&section, ctx).await?;
-                update_settings(ctx, |settings| settings.set(&line)).await
+                update_settings(ctx, |settings| settings.set(&line).map_err(config_error)).await
             }
             Self::Add(section) => {
                 let line = config_line(&section, ctx).await?;
                 update_settings(ctx, |settings| {
-                    settings.set(&line)?;
-                    let mut keys = section.subsystem.keys.iter();
-                    let endpoint = keys.find(|key| ENDPOINT_KEYS.contains(&key.name));
+                    settings.set(&line).map_err(config_error)?;
                     let values = settings.section(&section);
-                    match endpoint {
+                    match section.subsystem.endpoint() {
                         Some(endpoint)
                             if values.is_none_or(|values| !values.contains_key(endpoint)) =>
                         {
@@ -128,17 +128,12 @@ async fn config_line(section: &Section, ctx: &AdminContext) -> Result<String, S3
 fn list_entry(section: Section, settings: &Settings, ctx: &AdminContext) -> Option<IdpSummary> {
     let info = effective_values(&section, settings, ctx);
     let value = |name: &str| info.iter().find(|value| value.key == name);
-    let is_off = value("enable").is_some_and(|value| {
-        let value = value.value.to_ascii_lowercase();
-        matches!(
-            &*value,
-            "off" | "false" | "0" | "no" | "disable" | "disabled"
-        )
-    });
+    let enable = identity_openid::ENABLE;
+    let is_off = value(enable.name).and_then(|setting| enable.parse(&setting.value)) == Some(false);
     Some(IdpSummary {
         role_arn: value(ROLE_KEY).map(|value| value.value.clone()),
         kind: kind(section.subsystem),
-        enabled: ENDPOINT_KEYS.iter().any(|name| value(name).is_some()) && !is_off,
+        enabled: value(section.subsystem.endpoint()?.name).is_some() && !is_off,
         name: Some(section.target).filter(|_| !info.is_empty())?,
     })
 }
@@ -146,7 +141,7 @@ fn list_entry(section: Section, settings: &Settings, ctx: &AdminContext) -> Opti
 /// Returns the values in effect on this node, with secrets redacted.
 fn effective_values(section: &Section, settings: &Settings, ctx: &AdminContext) -> Vec<IdpSetting> {
     let values = settings.section(section);
-    let value = |key: &'static SettingKey| {
+    let value = |key: &'static Key| {
         let variable = ctx.deployment.env_override(&section.env_name(key));
         let stored = || values.and_then(|values| values.get(key)).cloned();
         let is_env = variable.is_some();
@@ -158,8 +153,11 @@ fn effective_values(section: &Section, settings: &Settings, ctx: &AdminContext) 
             is_env,
         })
     };
-    let mut info: Vec<IdpSetting> = section.subsystem.keys.iter().filter_map(value).collect();
-    if info.iter().any(|value| value.key == "role_policy") {
+    let mut info: Vec<IdpSetting> = section.subsystem.runtime_keys().filter_map(value).collect();
+    if info
+        .iter()
+        .any(|value| value.key == identity_openid::ROLE_POLICY.name)
+    {
         let name = Some(&*section.target).filter(|name| *name != DEFAULT_TARGET);
         info.push(IdpSetting {
             key: ROLE_KEY.to_owned(),

@@ -7,13 +7,13 @@ use auth::{Action, Owner, Session, normalize_name};
 use cluster_state::{IdentityChange, RevocationTarget};
 use http::Method;
 use s3_types::{ErrorCode, Query, S3Error};
+use settings::DEFAULT_TARGET;
 
 use crate::context::AdminContext;
 use crate::iam::account::merged_policy;
 use crate::iam::service_accounts::accounts_of_user;
 use crate::iam::{KeyTypes, Realm, UserFilter};
 use crate::response::{AdminResponse, format_time, no_content_response};
-use crate::settings::DEFAULT_TARGET;
 
 /// Maximum length of a `TokenRevokeType`, in bytes.
 pub(crate) const REVOKE_TYPE_LEN_MAX: usize = 128;

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use auth::{DistinguishedName, SecretKey};
 use cluster_state::{FormatLevel, IdentityChange, State};
+use iam::provider_config::{LdapConfig, LdapSearch, LdapTransport, NO_ATTRIBUTES};
 use ldap3::controls::{Control, ControlType, PagedResults};
 use ldap3::{
     LdapConnAsync, LdapConnSettings, Scope, SearchEntry, SearchOptions, SearchResult, StdStream,
@@ -39,111 +40,6 @@ const PAGE_SIZE: u16 = 250;
 /// This and the next are LDAP result codes (RFC 4511, section 4.1.9).
 const SUCCESS: u32 = 0;
 const NO_SUCH_OBJECT: u32 = 32;
-/// Requests no attributes, only the DN (RFC 4511, section 4.5.1.8).
-const NO_ATTRIBUTES: &str = "1.1";
-
-/// Configuration of an LDAP identity provider.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LdapConfig {
-    /// The server's host name or IP address.
-    pub host: String,
-    /// The server's port.
-    pub port: u16,
-    /// How the connection is secured.
-    pub transport: LdapTransport,
-    /// The DN of the account used for lookups.
-    pub bind_dn: String,
-    /// The password of that account.
-    pub bind_password: SecretKey,
-    /// How to find users.
-    pub users: LdapSearch,
-    /// How to find a user's groups. `None` disables groups.
-    pub groups: Option<LdapSearch>,
-    /// How often known users are checked against the server.
-    pub sync_interval: Duration,
-    /// How long users keep their access while the server is unavailable.
-    pub outage_grace: Duration,
-}
-
-/// The transport security of an LDAP connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LdapTransport {
-    /// Implicit TLS (`ldaps://`).
-    Tls,
-    /// A plain connection that is upgraded to TLS.
-    StartTls,
-    /// No encryption.
-    Plain,
-}
-
-/// The base DNs and filter of an LDAP search.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LdapSearch {
-    bases: Vec<DistinguishedName>,
-    filter: String,
-}
-
-impl LdapSearch {
-    /// Parses `;`-separated base DNs and a filter (RFC 4515). Returns `None` if either is invalid.
-    ///
-    /// In the filter, `%s` stands for the login name and `%d` for the user's DN.
-    pub fn parse(bases: &str, filter: &str) -> Option<Self> {
-        let bases = bases.split(';').map(DistinguishedName::parse);
-        let search = Self {
-            bases: bases.collect::<Option<_>>()?,
-            filter: filter.to_owned(),
-        };
-        let example = search.filter_for("a", "b=c");
-        ldap3::parse_filter(example).ok().map(|_| search)
-    }
-
-    /// Substitutes the placeholders. The values are escaped to prevent filter injection.
-    fn filter_for(&self, login: &str, name: &str) -> String {
-        let name = ldap3::ldap_escape(name);
-        let parts = self
-            .filter
-            .split("%s")
-            .map(|part| part.replace("%d", &name));
-        let parts: Vec<String> = parts.collect();
-        parts.join(&ldap3::ldap_escape(login))
-    }
-
-    fn wildcard_filter(&self) -> String {
-        self.filter.replace("%s", "*")
-    }
-
-    fn covers(&self, name: &DistinguishedName) -> bool {
-        self.bases.iter().any(|base| name.is_below(base))
-    }
-
-    /// Returns the attribute that holds the login name: the first one that the filter compares with
-    /// `%s`.
-    fn login_attribute(&self) -> &str {
-        let before = self.filter.split_once("=%s)").map(|(before, _)| before);
-        let name = before.and_then(|before| before.rsplit_once('('));
-        let name = name.map(|(_, name)| name).filter(|name| is_attribute(name));
-        name.unwrap_or(NO_ATTRIBUTES)
-    }
-
-    /// Returns `entered` if the entry's login attribute contains it or is absent, and otherwise the
-    /// attribute's first value.
-    ///
-    /// A user who logs in by an alias, such as an email address, must not appear to policies as a
-    /// different user.
-    fn canonical_login(&self, entry: &SearchEntry, entered: &str) -> String {
-        // LDAP compares names case-insensitively, but policies do not.
-        let entered = entered.to_lowercase();
-        let attribute = self.login_attribute();
-        let logins = entry.attrs.iter();
-        let logins = logins.filter(|(name, _)| name.eq_ignore_ascii_case(attribute));
-        let logins = logins.flat_map(|(_, values)| values);
-        let logins: BTreeSet<String> = logins.map(|value| value.to_lowercase()).collect();
-        match logins.first() {
-            Some(first) if !logins.contains(&entered) => first.clone(),
-            _ => entered,
-        }
-    }
-}
 
 /// A user as the LDAP server reports it.
 #[derive(Debug, PartialEq, Eq)]
@@ -436,10 +332,6 @@ impl LdapProvider {
             groups: collect_groups(&groups)?,
         })
     }
-}
-
-fn is_attribute(name: &str) -> bool {
-    !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-')
 }
 
 /// Searches below all base DNs. If more than `max` entries match, at least `max + 1` are returned.

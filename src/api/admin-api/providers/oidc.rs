@@ -9,7 +9,7 @@ mod errors;
 pub(crate) mod fuzz;
 mod token;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
@@ -18,6 +18,7 @@ use auth::{Owner, SecretKey, built_in};
 use cluster_state::Identities;
 use http::uri::Scheme;
 use http::{StatusCode, Uri};
+use iam::provider_config::OidcConfig;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use s3_types::{ErrorCode, S3Error};
@@ -28,45 +29,16 @@ use tokio::time::Instant;
 use types::Timestamp;
 
 use self::cache::RefreshingCache;
-use self::code_flow::{CodeFlowConfig, CodeFlowMetadata};
+use self::code_flow::CodeFlowMetadata;
 use self::errors::{LogLimiter, describe_response, sanitize};
 use self::token::{Jwk, Token};
 use crate::outbound::fetch;
 use crate::providers::ROLE_ARN_PREFIX;
 
-/// Configuration of an OIDC provider.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct OidcConfig {
-    /// The configured name, in lower case. Empty for the default provider.
-    pub name: String,
-    /// The URL of the discovery document.
-    pub discovery_url: Uri,
-    /// The client ID that tokens must be issued for.
-    pub client_id: String,
-    /// The claim that lists a user's policies.
-    pub policy_claim: String,
-    /// Whether to fetch additional claims from the userinfo endpoint.
-    pub use_userinfo: bool,
-    /// If set, every user gets these policies and the policy claim is ignored.
-    pub role_policies: Option<BTreeSet<String>>,
-    /// The settings for console sign-in.
-    pub code_flow: CodeFlowConfig,
-}
-
 /// An authenticated OIDC user, with the claims that policy conditions can use.
 pub(crate) struct OidcUser {
     pub(crate) owner: Owner,
     pub(crate) claims: BTreeMap<String, Vec<String>>,
-}
-
-impl OidcConfig {
-    /// Returns whether the discovery URL is below `issuer` (OpenID Connect Discovery 1.0, section
-    /// 4).
-    fn matches_issuer(&self, issuer: &str) -> bool {
-        let url = self.discovery_url.to_string();
-        let path = url.strip_prefix(issuer.trim_end_matches('/'));
-        path.is_some_and(|path| path.starts_with('/'))
-    }
 }
 
 /// Returns the name of a federated user.

@@ -1,6 +1,5 @@
 //! MinIO's identity plugin: an external service that validates custom tokens.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use auth::{Owner, SecretKey, url_encode};
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use http::{Method, StatusCode, Uri};
+use iam::provider_config::PluginConfig;
 use rustls::ClientConfig;
 use s3_types::{ErrorCode, S3Error};
 use serde::Deserialize;
@@ -20,19 +20,6 @@ pub(crate) const PROVIDER_NAME: &str = "custom";
 
 /// Maximum length of a user name, in bytes.
 const USER_MAX: usize = 255;
-
-/// Configuration of the identity plugin.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PluginConfig {
-    /// The plugin's endpoint.
-    pub url: Uri,
-    /// The value of the `Authorization` header sent to the plugin.
-    pub authorization: Option<SecretKey>,
-    /// If set, requests must specify the role ARN with this ID.
-    pub role: Option<String>,
-    /// The policies of every user that the plugin authenticates.
-    pub policies: BTreeSet<String>,
-}
 
 /// Client of the identity plugin.
 pub struct IdentityPlugin {

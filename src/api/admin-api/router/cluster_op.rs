@@ -300,8 +300,9 @@ impl ClusterOp {
 
 #[cfg(test)]
 mod tests {
+    use settings::Section;
+
     use super::*;
-    use crate::settings::Section;
 
     fn parse(method: Method, path: &str, query: &str) -> Result<Option<ClusterOp>, ErrorCode> {
         let query = Query::parse(query).unwrap();

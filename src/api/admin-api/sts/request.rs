@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use auth::{Policy, SecretKey};
 use s3_types::{ErrorCode, GrantType, Query, S3Error};
+use settings::SESSION_DURATION_RANGE;
 
 use crate::iam::sessions::REVOKE_TYPE_LEN_MAX;
 use crate::providers::oidc::OidcCredentials;
-use crate::sts::SESSION_DURATION_RANGE;
 
 const POLICY_MAX: usize = 2048;
 const VERSION: &str = "2011-06-15";

@@ -10,6 +10,7 @@ use lapin::uri::AMQPUri;
 use lapin::{
     AsyncTcpStream, BasicProperties, Channel, Confirmation, ConnectionProperties, ExchangeKind,
 };
+use settings::table::notify_amqp as keys;
 
 use super::{BrokerSettings, CLIENT_NAME, Connection, Dialer, Protocol, client_error};
 use crate::message::{Message, Outcome};
@@ -37,54 +38,62 @@ pub(super) struct Settings {
 }
 
 pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> {
-    let url = values.url("url", &["amqp", "amqps"])?;
+    let url = values.url(keys::URL.name, &["amqp", "amqps"])?;
     if !url
         .query_pairs()
         .all(|(name, _)| URL_PARAMETERS.contains(&&*name))
     {
         let problem = format!("supports only the parameters {}", URL_PARAMETERS.join(", "));
-        return Err(invalid("url", problem));
+        return Err(invalid(keys::URL.name, problem));
     }
     let uri = url.as_str().parse::<AMQPUri>();
-    let mut uri =
-        uri.map_err(|_| invalid("url", "must be amqp://USER:PASSWORD@HOST:PORT/VHOST"))?;
+    let mut uri = uri.map_err(|_| {
+        invalid(
+            keys::URL.name,
+            "must be amqp://USER:PASSWORD@HOST:PORT/VHOST",
+        )
+    })?;
     // MinIO's client reads a trailing slash as the default virtual host.
     if uri.vhost.is_empty() {
         uri.vhost = "/".to_owned();
     }
-    if values.flag("internal")? {
+    if values.read(&keys::INTERNAL)? {
         let problem = "must be off, because clients cannot publish to an internal exchange";
-        return Err(invalid("internal", problem));
+        return Err(invalid(keys::INTERNAL.name, problem));
     }
-    if values.flag("immediate")? {
+    if values.read(&keys::IMMEDIATE)? {
         let problem = "must be off, because RabbitMQ does not implement it";
-        return Err(invalid("immediate", problem));
+        return Err(invalid(keys::IMMEDIATE.name, problem));
     }
     // These are always in effect, because the broker could otherwise discard events silently.
-    for key in ["mandatory", "publisher_confirms", "publishing_confirms"] {
-        values.flag(key)?;
+    for setting in [
+        keys::MANDATORY,
+        keys::PUBLISHER_CONFIRMS,
+        keys::PUBLISHING_CONFIRMS,
+    ] {
+        values.read(&setting)?;
     }
     let name = |key| {
         let parser = |text: &str| (text.len() <= 255).then(|| text.to_owned());
         values.parse(key, "at most 255 bytes long", parser)
     };
-    let address = Address::new("url", &uri.authority.host, uri.authority.port)?;
+    let address = Address::new(keys::URL.name, &uri.authority.host, uri.authority.port)?;
     let settings = Settings {
         uri,
-        exchange: name("exchange")?.unwrap_or_default(),
-        exchange_type: name("exchange_type")?,
-        routing_key: name("routing_key")?.unwrap_or_default(),
-        durable: values.flag("durable")?,
-        auto_delete: values.flag("auto_deleted")?,
-        no_wait: values.flag("no_wait")?,
-        delivery_mode: match values.number("delivery_mode", PERSISTENT)? {
+        exchange: name(keys::EXCHANGE.name)?.unwrap_or_default(),
+        exchange_type: name(keys::EXCHANGE_TYPE.name)?,
+        routing_key: name(keys::ROUTING_KEY.name)?.unwrap_or_default(),
+        durable: values.read(&keys::DURABLE)?,
+        auto_delete: values.read(&keys::AUTO_DELETED)?,
+        no_wait: values.read(&keys::NO_WAIT)?,
+        delivery_mode: match values.read(&keys::DELIVERY_MODE)? {
             TRANSIENT => TRANSIENT,
             _ => PERSISTENT,
         },
     };
     if settings.exchange.is_empty() && settings.routing_key.is_empty() {
         return Err(invalid(
-            "exchange",
+            keys::EXCHANGE.name,
             "must be set, unless routing_key names a queue",
         ));
     }

@@ -20,12 +20,13 @@ use rskafka::protocol::primitives::{Int16, Int32, NullableString, Records, Strin
 use rskafka::protocol::record::{
     ControlBatchOrRecords, Record, RecordBatch, RecordBatchCompression, RecordBatchTimestampType,
 };
+use settings::table::notify_kafka as keys;
+use settings::{Compression, SaslMechanism};
 use tokio::io::BufStream;
 use tokio::time::{Instant, sleep};
 
 use super::{
     BrokerSettings, CLIENT_NAME, Connection, Dialer, Protocol, Socket, client_error, parse_address,
-    parse_interval,
 };
 use crate::message::{Message, Outcome, SendError};
 use crate::target::{CONNECT_TIMEOUT, WINDOW_LEN_MAX, unavailable, with_timeout};
@@ -50,49 +51,53 @@ type Link = Messenger<BufStream<Box<dyn Socket>>>;
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Settings {
     topic: String,
-    sasl: Option<(Mechanism, String, String)>,
+    sasl: Option<(SaslMechanism, String, String)>,
     compression: RecordBatchCompression,
     /// The maximum number of messages per request.
     batch_size: usize,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mechanism {
-    Plain,
-    ScramSha256,
-    ScramSha512,
-}
-
 pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> {
-    let brokers = values.require("brokers")?;
+    let brokers = values.read(&keys::BROKERS)?;
     let addresses = brokers
         .split(',')
-        .map(|text| parse_address("brokers", text, 9092));
+        .map(|text| parse_address(keys::BROKERS.name, text, 9092));
     let addresses = addresses.collect::<Result<_, _>>()?;
-    let topic = values.require("topic")?;
+    let topic = values.read(&keys::TOPIC)?;
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if topic.len() > 249 || !topic.bytes().all(is_legal) {
         return Err(invalid(
-            "topic",
+            keys::TOPIC.name,
             "must be at most 249 letters, digits, '.', '_' and '-'",
         ));
     }
-    values.parse("version", "a Kafka version of at least 0.11", |text| {
-        let numbers: Option<Vec<u32>> = text.split('.').map(|part| part.parse().ok()).collect();
-        numbers.filter(|numbers| numbers.as_slice() >= [0, 11].as_slice())
-    })?;
-    parse_interval(values, "batch_commit_timeout")?;
-    let is_tls = values.flag("tls")?;
-    let tls = TlsSettings::parse(values, ["client_tls_cert", "client_tls_key"], is_tls)?;
+    values.parse(
+        keys::VERSION.name,
+        "a Kafka version of at least 0.11",
+        |text| {
+            let numbers: Option<Vec<u32>> = text.split('.').map(|part| part.parse().ok()).collect();
+            numbers.filter(|numbers| numbers.as_slice() >= [0, 11].as_slice())
+        },
+    )?;
+    values.read(&keys::BATCH_COMMIT_TIMEOUT)?;
+    let is_tls = values.read(&keys::TLS)?;
+    let tls = TlsSettings::parse(
+        values,
+        [keys::CLIENT_TLS_CERT.name, keys::CLIENT_TLS_KEY.name],
+        is_tls,
+    )?;
     // The values are those of Go's `tls.ClientAuthType`.
-    if matches!(values.number("tls_client_auth", 4_u8)?, 2 | 4) && tls.identity.is_none() {
-        return Err(invalid("tls_client_auth", "requires client_tls_cert"));
+    if matches!(values.read(&keys::TLS_CLIENT_AUTH)?, 2 | 4) && tls.identity.is_none() {
+        return Err(invalid(
+            keys::TLS_CLIENT_AUTH.name,
+            "requires client_tls_cert",
+        ));
     }
     let protocol = Protocol::Kafka(Settings {
         topic,
         sasl: parse_sasl(values)?,
         compression: parse_compression(values)?,
-        batch_size: match values.number("batch_size", usize::MAX)? {
+        batch_size: match values.read(&keys::BATCH_SIZE)? {
             0 => WINDOW_LEN_MAX,
             size => size,
         },
@@ -100,32 +105,32 @@ pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> 
     Ok(BrokerSettings::new(addresses, is_tls, tls, protocol))
 }
 
-fn parse_sasl(values: Values<'_>) -> Result<Option<(Mechanism, String, String)>, SettingError> {
-    let parser = |text: &str| match text.to_ascii_lowercase().as_str() {
-        "plain" => Some(Mechanism::Plain),
-        "sha256" | "scram-sha-256" => Some(Mechanism::ScramSha256),
-        "sha512" | "scram-sha-512" => Some(Mechanism::ScramSha512),
-        _ => None,
-    };
-    let mechanism = values.parse("sasl_mechanism", "plain, sha256 or sha512", parser)?;
-    if !values.flag("sasl")? {
-        return match values.get("sasl_username").or(values.get("sasl_password")) {
+fn parse_sasl(values: Values<'_>) -> Result<Option<(SaslMechanism, String, String)>, SettingError> {
+    let mechanism = values.read(&keys::SASL_MECHANISM)?;
+    if !values.read(&keys::SASL)? {
+        return match values
+            .get(keys::SASL_USERNAME.name)
+            .or(values.get(keys::SASL_PASSWORD.name))
+        {
             Some(_) => Err(invalid(
-                "sasl",
+                keys::SASL.name,
                 "must be on to use sasl_username and sasl_password",
             )),
             None => Ok(None),
         };
     }
     Ok(Some((
-        mechanism.unwrap_or(Mechanism::Plain),
-        values.require("sasl_username")?,
-        values.require("sasl_password")?,
+        mechanism,
+        values.read(&keys::SASL_USERNAME)?,
+        values.read(&keys::SASL_PASSWORD)?,
     )))
 }
 
 fn parse_compression(values: Values<'_>) -> Result<RecordBatchCompression, SettingError> {
-    for key in ["compression_level", "producer_compression_level"] {
+    for key in [
+        keys::COMPRESSION_LEVEL.name,
+        keys::PRODUCER_COMPRESSION_LEVEL.name,
+    ] {
         if values.get(key).is_some() {
             return Err(invalid(
                 key,
@@ -133,17 +138,16 @@ fn parse_compression(values: Values<'_>) -> Result<RecordBatchCompression, Setti
             ));
         }
     }
-    let parser = |text: &str| match text.to_ascii_lowercase().as_str() {
-        "none" => Some(RecordBatchCompression::NoCompression),
-        "gzip" => Some(RecordBatchCompression::Gzip),
-        "snappy" => Some(RecordBatchCompression::Snappy),
-        "lz4" => Some(RecordBatchCompression::Lz4),
-        "zstd" => Some(RecordBatchCompression::Zstd),
-        _ => None,
-    };
-    let codec = |key| values.parse(key, "none, gzip, snappy, lz4 or zstd", parser);
-    let codec = codec("producer_compression_codec")?.or(codec("compression_codec")?);
-    Ok(codec.unwrap_or(RecordBatchCompression::NoCompression))
+    let preferred = values.optional(&keys::PRODUCER_COMPRESSION_CODEC)?;
+    Ok(
+        match preferred.or(values.optional(&keys::COMPRESSION_CODEC)?) {
+            None | Some(Compression::None) => RecordBatchCompression::NoCompression,
+            Some(Compression::Gzip) => RecordBatchCompression::Gzip,
+            Some(Compression::Snappy) => RecordBatchCompression::Snappy,
+            Some(Compression::Lz4) => RecordBatchCompression::Lz4,
+            Some(Compression::Zstd) => RecordBatchCompression::Zstd,
+        },
+    )
 }
 
 /// Returns the partition of a key: its FNV-1a hash as MinIO computes it, so that a key keeps its
@@ -218,9 +222,9 @@ impl Settings {
             if let Some((mechanism, user, password)) = self.sasl.clone() {
                 let credentials = Credentials::new(user, password);
                 let sasl = match mechanism {
-                    Mechanism::Plain => SaslConfig::Plain(credentials),
-                    Mechanism::ScramSha256 => SaslConfig::ScramSha256(credentials),
-                    Mechanism::ScramSha512 => SaslConfig::ScramSha512(credentials),
+                    SaslMechanism::Plain => SaslConfig::Plain(credentials),
+                    SaslMechanism::ScramSha256 => SaslConfig::ScramSha256(credentials),
+                    SaslMechanism::ScramSha512 => SaslConfig::ScramSha512(credentials),
                 };
                 link.do_sasl(sasl).await.map_err(client_error)?;
             }

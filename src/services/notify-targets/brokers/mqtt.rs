@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rumqttc::{AsyncClient, MqttOptions, PublishOptions, QoS, ValidatedTopic};
+use settings::table::notify_mqtt as keys;
 use tokio::task::JoinSet;
 
-use super::{
-    BrokerSettings, CLIENT_NAME, Connection, Dialer, Protocol, client_error, parse_interval,
-};
+use super::{BrokerSettings, CLIENT_NAME, Connection, Dialer, Protocol, client_error};
 use crate::message::{Message, Outcome};
 use crate::target::{CONNECT_TIMEOUT, WINDOW_LEN_MAX};
 use crate::tls::{IDENTITY_KEYS, TlsSettings};
@@ -33,24 +32,34 @@ pub(super) struct Settings {
 }
 
 pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> {
-    let url = values.url("broker", &["tcp", "mqtt", "ssl", "tls", "tcps", "mqtts"])?;
+    let url = values.url(
+        keys::BROKER.name,
+        &["tcp", "mqtt", "ssl", "tls", "tcps", "mqtts"],
+    )?;
     let is_tls = !matches!(url.scheme(), "tcp" | "mqtt");
-    let address = Address::from_url("broker", &url, if is_tls { 8883 } else { 1883 })?;
-    let topic = values.require("topic")?;
+    let address = Address::from_url(keys::BROKER.name, &url, if is_tls { 8883 } else { 1883 })?;
+    let topic = values.read(&keys::TOPIC)?;
     if ValidatedTopic::new(&topic).is_err() {
-        return Err(invalid("topic", "must not contain the wildcards + and #"));
+        return Err(invalid(
+            keys::TOPIC.name,
+            "must not contain the wildcards + and #",
+        ));
     }
     let from_url = |part: &str| Some(percent_decode(part)).filter(|part| !part.is_empty());
-    let user = values.get("username").or_else(|| from_url(url.username()));
-    let password = values.get("password");
+    let user = values
+        .get(keys::USERNAME.name)
+        .or_else(|| from_url(url.username()));
+    let password = values.get(keys::PASSWORD.name);
     let credentials = match (user, password.or_else(|| from_url(url.password()?))) {
-        (None, Some(_)) => return Err(invalid("password", "requires username")),
+        (None, Some(_)) => return Err(invalid(keys::PASSWORD.name, "requires username")),
         (user, password) => user.map(|user| (user, password.unwrap_or_default())),
     };
-    let keep_alive = parse_interval(values, "keep_alive_interval")?.unwrap_or(DEFAULT_KEEP_ALIVE);
+    let keep_alive = values
+        .read(&keys::KEEP_ALIVE_INTERVAL)?
+        .unwrap_or(DEFAULT_KEEP_ALIVE);
     let protocol = Protocol::Mqtt(Settings {
         topic,
-        qos: match values.number("qos", 2_u8)? {
+        qos: match values.read(&keys::QOS)? {
             2 => QoS::ExactlyOnce,
             _ => QoS::AtLeastOnce,
         },
@@ -59,7 +68,7 @@ pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> 
     });
     let tls = TlsSettings::parse(values, IDENTITY_KEYS, is_tls)?;
     Ok(BrokerSettings {
-        reconnect_interval: parse_interval(values, "reconnect_interval")?.unwrap_or_default(),
+        reconnect_interval: values.read(&keys::RECONNECT_INTERVAL)?.unwrap_or_default(),
         ..BrokerSettings::new(vec![address], is_tls, tls, protocol)
     })
 }

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
+use settings::table::notify_nats as keys;
 use tokio::sync::mpsc;
 
 use super::{
     BrokerSettings, CLIENT_NAME, Connection, Dialer, Protocol, client_error, parse_address,
-    parse_interval,
 };
 use crate::message::{Message, Outcome, SendError};
 use crate::target::{CONNECT_TIMEOUT, unavailable};
@@ -37,16 +37,19 @@ pub(super) struct Settings {
 }
 
 pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> {
-    let address = parse_address("address", &values.require("address")?, 4222)?;
-    let in_flight = "streaming_max_pub_acks_in_flight";
+    let address = parse_address(keys::ADDRESS.name, &values.read(&keys::ADDRESS)?, 4222)?;
+    let in_flight = keys::STREAMING_MAX_PUB_ACKS_IN_FLIGHT;
     for (key, is_set) in [
-        ("streaming", values.flag("streaming")?),
-        ("streaming_async", values.flag("streaming_async")?),
+        (keys::STREAMING.name, values.read(&keys::STREAMING)?),
         (
-            "streaming_cluster_id",
-            values.get("streaming_cluster_id").is_some(),
+            keys::STREAMING_ASYNC.name,
+            values.read(&keys::STREAMING_ASYNC)?,
         ),
-        (in_flight, values.number(in_flight, u32::MAX)? > 0),
+        (
+            keys::STREAMING_CLUSTER_ID.name,
+            values.get(keys::STREAMING_CLUSTER_ID.name).is_some(),
+        ),
+        (in_flight.name, values.read(&in_flight)? > 0),
     ] {
         if is_set {
             return Err(invalid(
@@ -55,32 +58,37 @@ pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> 
             ));
         }
     }
-    let subject = values.require("subject")?;
+    let subject = values.read(&keys::SUBJECT)?;
     let is_invalid = |token: &str| matches!(token, "" | "*" | ">");
     if subject.contains(char::is_whitespace) || subject.split('.').any(is_invalid) {
         return Err(invalid(
-            "subject",
+            keys::SUBJECT.name,
             "must not contain spaces, wildcards or empty tokens",
         ));
     }
     let protocol = Protocol::Nats(Settings {
         subject,
-        is_jetstream: values.flag("jetstream")?,
-        user: match (values.get("username"), values.get("password")) {
-            (Some(_), None) => return Err(invalid("username", "requires password")),
-            (None, Some(_)) => return Err(invalid("password", "requires username")),
+        is_jetstream: values.read(&keys::JETSTREAM)?,
+        user: match (
+            values.get(keys::USERNAME.name),
+            values.get(keys::PASSWORD.name),
+        ) {
+            (Some(_), None) => return Err(invalid(keys::USERNAME.name, "requires password")),
+            (None, Some(_)) => return Err(invalid(keys::PASSWORD.name, "requires username")),
             (user, password) => user.zip(password),
         },
-        token: values.get("token"),
-        credentials_file: SettingFile::from_values(values, "user_credentials"),
-        seed_file: SettingFile::from_values(values, "nkey_seed"),
-        ping_interval: parse_interval(values, "ping_interval")?.unwrap_or(DEFAULT_PING_INTERVAL),
+        token: values.get(keys::TOKEN.name),
+        credentials_file: SettingFile::from_values(values, keys::USER_CREDENTIALS.name),
+        seed_file: SettingFile::from_values(values, keys::NKEY_SEED.name),
+        ping_interval: values
+            .read(&keys::PING_INTERVAL)?
+            .unwrap_or(DEFAULT_PING_INTERVAL),
     });
     let tls = TlsSettings {
-        ca_file: SettingFile::from_values(values, "cert_authority"),
+        ca_file: SettingFile::from_values(values, keys::CERT_AUTHORITY.name),
         ..TlsSettings::parse(values, IDENTITY_KEYS, true)?
     };
-    let is_tls = values.flag("tls")? || tls.ca_file.is_some() || tls.identity.is_some();
+    let is_tls = values.read(&keys::TLS)? || tls.ca_file.is_some() || tls.identity.is_some();
     Ok(BrokerSettings::new(vec![address], is_tls, tls, protocol))
 }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rustls::ClientConfig;
+use settings::EventFormat;
+use settings::table::notify_postgres as keys;
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio_postgres::config::SslMode;
@@ -17,15 +19,14 @@ use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{
-    BrokerSettings, CLIENT_NAME, Connection, Dialer, Format, Protocol, client_error,
-    records_document,
+    BrokerSettings, CLIENT_NAME, Connection, Dialer, Protocol, client_error, records_document,
 };
 use crate::message::{Message, NamespaceChange, Outcome, SendError};
 use crate::target::{CONNECT_TIMEOUT, with_timeout};
 use crate::tls::{SettingFile, TlsSettings};
 use crate::values::{Address, SettingError, Values, invalid};
 
-const CONNECTION_KEY: &str = "connection_string";
+const CONNECTION_KEY: &str = keys::CONNECTION_STRING.key.name;
 const PARAMETERS: [&str; 13] = [
     "host",
     "port",
@@ -60,7 +61,7 @@ pub(super) struct Settings {
     connect_timeout: Duration,
     /// A validated identifier, which is safe to insert into statements.
     table: String,
-    format: Format,
+    format: EventFormat,
 }
 
 pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> {
@@ -79,15 +80,15 @@ pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> 
         let problem = format!("supports only the parameters {}", PARAMETERS.join(", "));
         return Err(invalid(CONNECTION_KEY, problem));
     }
-    let table = values.require("table")?;
+    let table = values.read(&keys::TABLE)?;
     if !is_table_name(&table) {
         return Err(invalid(
-            "table",
+            keys::TABLE.name,
             "must be an SQL identifier, optionally with a schema",
         ));
     }
-    values.number("max_open_connections", u32::MAX)?;
-    let format = Format::parse(values)?;
+    values.read(&keys::MAX_OPEN_CONNECTIONS)?;
+    let format = values.read(&keys::FORMAT)?;
     parse_parameters(Values(&|name| parameters.get(name).cloned()), table, format)
         .map_err(|error| invalid(CONNECTION_KEY, format!("{} {}", error.key, error.problem)))
 }
@@ -95,13 +96,14 @@ pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> 
 fn parse_parameters(
     parameters: Values<'_>,
     table: String,
-    format: Format,
+    format: EventFormat,
 ) -> Result<BrokerSettings, SettingError> {
     let host = parameters.get("host");
-    let port = match parameters.number("port", u16::MAX)? {
-        0 => 5432,
-        port => port,
-    };
+    let port =
+        match parameters.parse("port", "a number from 0 to 65535", |text| text.parse().ok())? {
+            None | Some(0) => 5432,
+            Some(port) => port,
+        };
     let address = Address::new("host", host.as_deref().unwrap_or("localhost"), port)?;
     let (ssl_mode, tls) = parse_tls(parameters)?;
     let name = parameters.get("application_name");
@@ -127,11 +129,14 @@ fn parse_parameters(
     if !options.is_empty() {
         config.options(options.join(" "));
     }
+    let timeout = parameters.parse("connect_timeout", "a number", |text| {
+        text.parse::<u32>().ok()
+    })?;
     let protocol = Protocol::Postgres(Settings {
         config,
-        connect_timeout: match parameters.number("connect_timeout", u32::MAX)? {
-            0 => CONNECT_TIMEOUT,
-            seconds => Duration::from_secs(seconds.into()),
+        connect_timeout: match timeout {
+            None | Some(0) => CONNECT_TIMEOUT,
+            Some(seconds) => Duration::from_secs(seconds.into()),
         },
         table,
         format,
@@ -221,8 +226,8 @@ impl Settings {
 impl Writer {
     async fn create_table(&self) -> Result<(), tokio_postgres::Error> {
         let columns = match self.settings.format {
-            Format::Namespace => "key VARCHAR PRIMARY KEY, value JSONB",
-            Format::Access => "event_time TIMESTAMP WITH TIME ZONE NOT NULL, event_data JSONB",
+            EventFormat::Namespace => "key VARCHAR PRIMARY KEY, value JSONB",
+            EventFormat::Access => "event_time TIMESTAMP WITH TIME ZONE NOT NULL, event_data JSONB",
         };
         let table = &self.settings.table;
         let statement = format!("CREATE TABLE IF NOT EXISTS {table} ({columns})");
@@ -236,7 +241,7 @@ impl Writer {
         let Settings { table, format, .. } = &self.settings;
         for message in window {
             let (label, record) = match (format, &message.namespace) {
-                (Format::Access, _) => (&message.event_time, &message.record),
+                (EventFormat::Access, _) => (&message.event_time, &message.record),
                 (_, NamespaceChange::Replace(record)) => (&message.key, record),
                 (_, NamespaceChange::Remove) => {
                     removed.push(&message.key);
@@ -250,7 +255,7 @@ impl Writer {
         let mut arrays: Vec<(&(dyn ToSql + Sync), Type)> =
             vec![(&labels, Type::TEXT_ARRAY), (&documents, Type::TEXT_ARRAY)];
         let statement = match format {
-            Format::Namespace => {
+            EventFormat::Namespace => {
                 arrays.push((&removed, Type::TEXT_ARRAY));
                 format!(
                     "WITH removed AS (DELETE FROM {table} WHERE key = ANY($3)) \
@@ -260,7 +265,7 @@ impl Writer {
                      WHERE ({IS_OUTDATED}) IS NOT TRUE"
                 )
             }
-            Format::Access => format!(
+            EventFormat::Access => format!(
                 "INSERT INTO {table} (event_time, event_data) \
                  SELECT * FROM unnest($1::timestamptz[], $2::jsonb[])"
             ),

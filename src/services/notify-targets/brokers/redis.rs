@@ -6,11 +6,12 @@ use futures_util::future::BoxFuture;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, RedisConnectionInfo};
 use serde_json::Value;
+use settings::EventFormat;
+use settings::table::notify_redis as keys;
 use tokio::task::JoinSet;
 
 use super::{
-    BrokerSettings, Connection, Dialer, Format, Protocol, client_error, parse_address,
-    records_document,
+    BrokerSettings, Connection, Dialer, Protocol, client_error, parse_address, records_document,
 };
 use crate::message::{Message, NamespaceChange, Outcome};
 use crate::tls::{IDENTITY_KEYS, TlsSettings};
@@ -19,23 +20,23 @@ use crate::values::{Address, SettingError, Values, invalid};
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Settings {
     key: String,
-    format: Format,
+    format: EventFormat,
     user: Option<String>,
     password: Option<String>,
 }
 
 pub(super) fn parse(values: Values<'_>) -> Result<BrokerSettings, SettingError> {
-    let address = parse_address("address", &values.require("address")?, 6379)?;
+    let address = parse_address(keys::ADDRESS.name, &values.read(&keys::ADDRESS)?, 6379)?;
     let settings = Settings {
-        key: values.require("key")?,
-        format: Format::parse(values)?,
-        user: values.get("user"),
-        password: values.get("password"),
+        key: values.read(&keys::KEY)?,
+        format: values.read(&keys::FORMAT)?,
+        user: values.get(keys::USER.name),
+        password: values.get(keys::PASSWORD.name),
     };
     if settings.user.is_some() && settings.password.is_none() {
-        return Err(invalid("user", "requires password"));
+        return Err(invalid(keys::USER.name, "requires password"));
     }
-    let is_tls = values.flag("tls")?;
+    let is_tls = values.read(&keys::TLS)?;
     let tls = TlsSettings::parse(values, IDENTITY_KEYS, is_tls)?;
     let protocol = Protocol::Redis(settings);
     Ok(BrokerSettings::new(vec![address], is_tls, tls, protocol))
@@ -80,7 +81,7 @@ impl Connection for Writer {
             let (key, mut pipeline) = (&self.settings.key, redis::pipe());
             for message in window {
                 match (self.settings.format, &message.namespace) {
-                    (Format::Access, _) => pipeline.rpush(key, access_entry(message)),
+                    (EventFormat::Access, _) => pipeline.rpush(key, access_entry(message)),
                     (_, NamespaceChange::Replace(record)) => {
                         pipeline.hset(key, &message.key, records_document(record))
                     }
@@ -103,8 +104,8 @@ impl Connection for Writer {
             let found = command.arg(key).query_async(&mut self.connection).await;
             let found: String = found.map_err(client_error)?;
             let expected = match self.settings.format {
-                Format::Namespace => "hash",
-                Format::Access => "list",
+                EventFormat::Namespace => "hash",
+                EventFormat::Access => "list",
             };
             match found == "none" || found == expected {
                 true => Ok(()),

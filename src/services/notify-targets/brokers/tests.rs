@@ -26,7 +26,7 @@ fn listed_defaults_equal_unset_values() {
         let required = required_settings(kind);
         let config = parse(kind, required).unwrap().unwrap();
         assert_eq!(config.endpoint(), format!("host:{port}"));
-        for key in kind.keys() {
+        for key in kind.group().keys {
             let explicit = format!("{}={};{required}", key.name, key.default);
             assert_eq!(
                 parse(kind, &explicit),
@@ -43,6 +43,9 @@ fn every_listed_key_is_read() {
         let read = RefCell::new(BTreeSet::from([
             "comment".to_owned(),
             "queue_dir".to_owned(),
+            // The `notify` crate reads these two.
+            "buckets".to_owned(),
+            "queue_overflow".to_owned(),
         ]));
         let lookup = |key: &str| {
             read.borrow_mut().insert(key.to_owned());
@@ -50,8 +53,7 @@ fn every_listed_key_is_read() {
             pairs.find_map(|pair| Some(pair.strip_prefix(key)?.strip_prefix('=')?.to_owned()))
         };
         TargetConfig::parse(kind, &lookup).unwrap();
-        let keys = kind.keys().iter().map(|key| key.name);
-        let listed = keys.chain(kind.variable_aliases().iter().copied());
+        let listed = kind.group().keys.iter().map(|key| key.name);
         assert_eq!(read.into_inner(), listed.map(str::to_owned).collect());
     }
 }

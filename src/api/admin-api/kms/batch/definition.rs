@@ -8,10 +8,10 @@ use http_client::is_link_local_endpoint;
 use s3_types::{ErrorCode, S3Error, parse_iso8601};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use settings::{REDACTED, may_hold_credentials};
 use types::{Timestamp, parse_duration};
 
 use super::yaml;
-use crate::settings::{REDACTED, may_hold_credentials};
 use crate::unsupported;
 
 /// Maximum size of a definition in bytes. Definitions are stored in the cluster state.

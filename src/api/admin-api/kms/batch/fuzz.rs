@@ -1,9 +1,9 @@
 //! Fuzz target for job definitions.
 
+use settings::REDACTED;
 use types::Timestamp;
 
 use super::definition;
-use crate::settings::REDACTED;
 
 /// Parses the YAML of a batch job, and checks that its description hides the token.
 pub fn batch_job(input: &[u8]) -> Option<()> {

@@ -19,21 +19,6 @@ use crate::providers::ROLE_ARN_PREFIX;
 /// The scopes to request if none are configured, as far as the provider supports them.
 const DEFAULT_SCOPES: [&str; 3] = ["profile", "email", "groups"];
 
-/// The provider settings that only console sign-in uses.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CodeFlowConfig {
-    /// The label of the sign-in button.
-    pub display_name: Option<String>,
-    /// The client secret; `None` for a public client.
-    pub client_secret: Option<SecretKey>,
-    /// The scopes to request in addition to `openid`; `None` for the default.
-    pub scopes: Option<Vec<String>>,
-    /// A fixed redirect URI.
-    pub redirect_uri: Option<String>,
-    /// Whether the redirect URI follows the address in the browser, whatever is configured.
-    pub is_redirect_dynamic: bool,
-}
-
 /// The part of a discovery document that describes the code flow.
 #[derive(Clone, Deserialize)]
 pub(super) struct CodeFlowMetadata {

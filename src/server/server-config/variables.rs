@@ -1,25 +1,41 @@
 //! Lookup of environment variables: `SARSEN_` and `MINIO_` prefixes, secret files and name checks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use crate::environment::{Environment, LayeredEnvironment, parse_file};
+use settings::table::general;
+use settings::{Group, Key, Setting, Support, classify, suggest_name};
+
+use crate::environment::{Environment, parse_file};
 use crate::error::Error;
-use crate::names::{Support, classify, suggest_name};
 
 /// The accepted prefixes, in order of precedence.
 pub(crate) const PREFIXES: [&str; 2] = ["SARSEN_", "MINIO_"];
 
 /// A variable that is set, with the full name that the operator used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Setting {
+pub struct Variable {
     /// The name under which the value was given, for error messages.
     pub name: String,
     /// The unparsed value.
     pub value: String,
 }
 
-impl Setting {
+impl Variable {
+    pub(crate) fn new(name: &str, value: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            value: value.to_owned(),
+        }
+    }
+
+    /// Parses the value with the syntax of `setting`.
+    pub(crate) fn parse<T>(&self, setting: &Setting<T>) -> Result<T, Error> {
+        self.parse_with(|text| setting.parse(text), &setting.expected())
+    }
+
     pub(crate) fn error(&self, problem: impl Into<String>) -> Error {
         Error::setting(&self.name, problem)
     }
@@ -51,56 +67,130 @@ impl Setting {
     }
 }
 
-/// The environment variables of the process.
-pub(crate) struct Settings<'a> {
-    variables: LayeredEnvironment<'a>,
+/// A copy of the environment, read through the constants of [`settings::table`].
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Variables {
+    values: Arc<BTreeMap<String, String>>,
     secrets_dir: PathBuf,
+    /// The group in which keys are looked up, instead of the one that declares them.
+    group: Option<&'static Group>,
+    /// The target suffix, such as `_PRIMARY`.
+    target: String,
 }
 
-impl<'a> Settings<'a> {
-    /// Wraps `environment`, overridden by the variables in `CONFIG_ENV_FILE`. File names without a
+impl fmt::Debug for Variables {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // The values include secrets.
+        f.write_str("(variables)")
+    }
+}
+
+impl Variables {
+    /// Copies `environment`, overridden by the variables in `CONFIG_ENV_FILE`. File names without a
     /// path are also looked up in `secrets_dir`.
-    pub(crate) fn new(environment: &'a dyn Environment, secrets_dir: &Path) -> Result<Self, Error> {
-        let variables = LayeredEnvironment {
-            overrides: Default::default(),
-            base: environment,
-        };
-        let mut settings = Self {
-            variables,
+    pub(crate) fn new(environment: &dyn Environment, secrets_dir: &Path) -> Result<Self, Error> {
+        let values = environment.names().into_iter().map(|name| {
+            let value = environment.variable(&name).unwrap_or_default();
+            (name, value)
+        });
+        let mut vars = Self {
+            values: Arc::new(values.collect()),
             secrets_dir: secrets_dir.to_owned(),
+            ..Self::default()
         };
-        if let Some(setting) = settings.value("CONFIG_ENV_FILE")
-            && let Some(text) = settings.read_file(&setting)?
+        if let Some(file) = vars.value(&general::CONFIG_ENV_FILE)
+            && let Some(text) = vars.read_file(&file)?
         {
-            let bad = |line| setting.error(format!("line {line} is not NAME=VALUE"));
-            settings.variables.overrides = parse_file(&text).map_err(bad)?;
+            let bad = |line| file.error(format!("line {line} is not NAME=VALUE"));
+            Arc::make_mut(&mut vars.values).extend(parse_file(&text).map_err(bad)?);
         }
-        Ok(settings)
+        Ok(vars)
     }
 
-    /// Looks up `name` under each prefix. An empty value counts as unset, because Compose files
-    /// pass `${NAME:-}`.
-    pub(crate) fn value(&self, name: &str) -> Option<Setting> {
+    /// Returns a view of one target of `group`. Shared settings can only be read through a view.
+    pub(crate) fn scoped(&self, group: &'static Group, target: &str) -> Self {
+        Self {
+            group: Some(group),
+            target: target.to_owned(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns these variables, and those of `fallback` that are unset here.
+    pub(crate) fn or(&self, mut fallback: BTreeMap<String, String>) -> Self {
+        fallback.extend(self.to_map());
+        Self {
+            values: Arc::new(fallback),
+            ..self.clone()
+        }
+    }
+
+    /// Returns all non-empty variables by their full names.
+    pub(crate) fn to_map(&self) -> BTreeMap<String, String> {
+        let mut values = BTreeMap::clone(&self.values);
+        values.retain(|_, value| !value.is_empty());
+        values
+    }
+
+    /// Returns the variable of `key`, without a prefix.
+    pub(crate) fn name(&self, key: &Key) -> String {
+        self.group.map_or_else(
+            || key.variable(),
+            |group| group.variable(key) + &self.target,
+        )
+    }
+
+    /// Returns the value of a setting that has a default.
+    pub(crate) fn get<T>(&self, setting: &Setting<T>) -> Result<T, Error> {
+        let missing = || Error::setting(format!("SARSEN_{}", self.name(setting)), "must be set");
+        self.optional(setting)?.ok_or_else(missing)
+    }
+
+    /// Returns the value of `setting`, or its default if it has one.
+    pub(crate) fn optional<T>(&self, setting: &Setting<T>) -> Result<Option<T>, Error> {
+        match self.value_or_file(setting)? {
+            Some(variable) => variable.parse(setting).map(Some),
+            None => Ok(setting.default_value()),
+        }
+    }
+
+    /// Returns the variable of `key`, which `dependent` needs.
+    pub(crate) fn require(&self, key: &Key, dependent: &Variable) -> Result<Variable, Error> {
+        self.value(key)
+            .ok_or_else(|| dependent.requires(&self.name(key)))
+    }
+
+    /// Returns two variables of which both or neither must be set.
+    pub(crate) fn pair(
+        &self,
+        first: &Key,
+        second: &Key,
+    ) -> Result<Option<(Variable, Variable)>, Error> {
+        match (self.value_or_file(first)?, self.value_or_file(second)?) {
+            (Some(lone), None) => Err(lone.requires(&self.name(second))),
+            (None, Some(lone)) => Err(lone.requires(&self.name(first))),
+            (first, second) => Ok(first.zip(second)),
+        }
+    }
+
+    /// Returns the variable of `key`, if it is set.
+    pub(crate) fn value(&self, key: &Key) -> Option<Variable> {
+        self.lookup(&self.name(key))
+    }
+
+    /// Returns the `_FILE` variable of `key`, if it has one that is set.
+    pub(crate) fn file(&self, key: &Key) -> Option<Variable> {
+        self.lookup(&format!("{}_FILE", self.name(key)))
+            .filter(|_| key.has_file)
+    }
+
+    /// Looks up `name` under each prefix.
+    pub(crate) fn lookup(&self, name: &str) -> Option<Variable> {
         PREFIXES.iter().find_map(|prefix| {
             let name = format!("{prefix}{name}");
-            let value = self
-                .variables
-                .variable(&name)
-                .filter(|value| !value.is_empty())?;
-            Some(Setting { name, value })
+            let value = self.value_by_full_name(&name)?;
+            Some(Variable { name, value })
         })
-    }
-
-    /// Returns all non-empty variables, including those from `CONFIG_ENV_FILE`. That variable
-    /// itself is omitted, so that the file is not read again.
-    pub(crate) fn variables(&self) -> BTreeMap<String, String> {
-        let names = self.variables.names().into_iter();
-        let names = names.filter(|name| !name.ends_with("_CONFIG_ENV_FILE"));
-        let pair = |name: String| {
-            let value = self.variables.variable(&name)?;
-            Some((name, value)).filter(|(_, value)| !value.is_empty())
-        };
-        names.filter_map(pair).collect()
     }
 
     /// Returns the target suffixes with which `name` is set, such as `_PRIMARY`, or the empty
@@ -112,31 +202,32 @@ impl<'a> Settings<'a> {
             let target = rest.strip_prefix(name)?;
             (target.is_empty() || target.starts_with('_')).then(|| target.to_owned())
         };
-        let all = self.variables.names().into_iter();
-        all.filter_map(target).collect()
+        self.to_map().into_keys().filter_map(target).collect()
     }
 
-    /// Looks up a variable by its full name, such as `HOME`.
+    /// Looks up a variable by its full name, such as `HOME`. An empty value counts as unset,
+    /// because Compose files pass `${NAME:-}`.
     pub(crate) fn value_by_full_name(&self, name: &str) -> Option<String> {
-        self.variables
-            .variable(name)
+        self.values
+            .get(name)
             .filter(|value| !value.is_empty())
+            .cloned()
     }
 
-    /// Returns the first line of the file in `<name>_FILE`, or else the value of `name`.
+    /// Returns the first line of the file in the `_FILE` variable of `key`, or else its value.
     ///
     /// An existing file takes precedence, because container images set both.
-    pub(crate) fn value_or_file(&self, name: &str) -> Result<Option<Setting>, Error> {
-        self.value_or_file_with(name, |text| text.lines().next().unwrap_or_default())
+    pub(crate) fn value_or_file(&self, key: &Key) -> Result<Option<Variable>, Error> {
+        self.value_or_file_with(key, |text| text.lines().next().unwrap_or_default())
     }
 
     /// Like `value_or_file`, but `part` selects the part of the file to use.
     pub(crate) fn value_or_file_with(
         &self,
-        name: &str,
+        key: &Key,
         part: impl Fn(&str) -> &str,
-    ) -> Result<Option<Setting>, Error> {
-        if let Some(mut setting) = self.value(&format!("{name}_FILE"))
+    ) -> Result<Option<Variable>, Error> {
+        if let Some(mut setting) = self.file(key)
             && let Some(text) = self.read_file(&setting)?
         {
             let part = part(&text).trim();
@@ -146,14 +237,14 @@ impl<'a> Settings<'a> {
             setting.value = part.to_owned();
             return Ok(Some(setting));
         }
-        Ok(self.value(name))
+        Ok(self.value(key))
     }
 
     /// Reads the file that `setting` names, by path or by name in the secrets directory.
     ///
     /// A bare name without a file is not an error, because container images preset the names of
     /// optional secrets.
-    fn read_file(&self, setting: &Setting) -> Result<Option<String>, Error> {
+    fn read_file(&self, setting: &Variable) -> Result<Option<String>, Error> {
         let path = Path::new(&setting.value);
         let bare = !setting.value.contains('/');
         let path = if bare && !path.exists() {
@@ -172,23 +263,20 @@ impl<'a> Settings<'a> {
     ///
     /// Fails if a `SARSEN_` name is probably misspelled, or if ignoring a variable would be unsafe.
     pub(crate) fn check_names(&self) -> Result<Vec<String>, Error> {
-        let mut names = self.variables.names();
-        names.sort_unstable();
         let mut warnings = Vec::new();
-        for name in names {
+        for (name, value) in self.values.iter() {
             let Some((prefix, rest)) = PREFIXES
                 .iter()
                 .find_map(|prefix| Some((*prefix, name.strip_prefix(prefix)?)))
             else {
                 continue;
             };
-            let value = self.variables.variable(&name).unwrap_or_default();
-            match classify(rest, &value) {
+            match classify(rest, value) {
                 Support::Supported | Support::Ignored => {}
                 Support::Warned => {
                     warnings.push(format!("{name} is ignored: not implemented yet"));
                 }
-                Support::Rejected if self.is_unmounted(&name, &value) => {}
+                Support::Rejected if self.is_unmounted(name, value) => {}
                 Support::Rejected => {
                     let problem =
                         "not implemented yet, and ignoring it would be unsafe: unset it to start";
@@ -217,6 +305,24 @@ impl<'a> Settings<'a> {
 mod tests {
     use super::*;
 
+    impl Variables {
+        /// Returns a view of one target. The first pair with a name applies.
+        pub(crate) fn for_group(
+            group: &'static Group,
+            target: &str,
+            pairs: &[(&str, &str)],
+        ) -> Self {
+            let prefix = group.name.to_uppercase();
+            let values = pairs.iter().rev().map(|(name, value)| {
+                (
+                    format!("MINIO_{prefix}_{name}{target}"),
+                    (*value).to_owned(),
+                )
+            });
+            Self::default().or(values.collect()).scoped(group, target)
+        }
+    }
+
     fn map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         pairs
             .iter()
@@ -229,7 +335,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let check = |name: &str, value: &str| {
             let variables = map(&[(name, value), ("HOME", "/root"), ("MY_SARSEN_X", "1")]);
-            Settings::new(&variables, dir.path())
+            Variables::new(&variables, dir.path())
                 .unwrap()
                 .check_names()
                 .map_err(|e| e.to_string())
@@ -292,16 +398,13 @@ mod tests {
             ("SARSEN_DOMAIN", ""),
             ("MINIO_DOMAIN", "c"),
         ]);
-        let settings = Settings::new(&variables, Path::new("/nowhere")).unwrap();
+        let vars = Variables::new(&variables, Path::new("/nowhere")).unwrap();
         assert_eq!(
-            settings.value("REGION").map(|s| s.name),
+            vars.lookup("REGION").map(|s| s.name),
             Some("SARSEN_REGION".to_owned())
         );
-        assert_eq!(
-            settings.value("DOMAIN").map(|s| s.value),
-            Some("c".to_owned())
-        );
-        assert_eq!(settings.value("LOG"), None);
+        assert_eq!(vars.lookup("DOMAIN").map(|s| s.value), Some("c".to_owned()));
+        assert_eq!(vars.lookup("LOG"), None);
     }
 
     #[test]
@@ -312,9 +415,8 @@ mod tests {
         let path = dir.path().join("user").display().to_string();
         let read = |value: &str| {
             let variables = map(&[("MINIO_ROOT_USER_FILE", value), ("MINIO_ROOT_USER", "bob")]);
-            let settings = Settings::new(&variables, dir.path()).unwrap();
-            settings
-                .value_or_file("ROOT_USER")
+            let vars = Variables::new(&variables, dir.path()).unwrap();
+            vars.value_or_file(&general::ROOT_USER)
                 .map(|s| s.map(|s| s.value))
                 .map_err(|e| e.to_string())
         };
@@ -346,13 +448,13 @@ mod tests {
             ("MINIO_ROOT_USER", "process"),
             ("MINIO_CONFIG_ENV_FILE", &name),
         ]);
-        let settings = Settings::new(&variables, dir.path()).unwrap();
+        let vars = Variables::new(&variables, dir.path()).unwrap();
         assert_eq!(
-            settings.value("ROOT_USER").map(|s| s.value),
+            vars.value(&general::ROOT_USER).map(|s| s.value),
             Some("file".to_owned())
         );
         std::fs::write(&path, "MINIO_ROOT_USER=file\nnonsense\n").unwrap();
-        let error = Settings::new(&variables, dir.path())
+        let error = Variables::new(&variables, dir.path())
             .err()
             .map(|e| e.to_string());
         assert_eq!(

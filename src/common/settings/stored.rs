@@ -1,55 +1,64 @@
 //! Runtime settings in MinIO's text format, such as `api requests_max=64`.
 
 mod import;
-mod schema;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
-use http_client::is_link_local_endpoint;
-use notify::Kind;
-use s3_types::{ErrorCode, S3Error};
-pub(crate) use schema::{COMMENT, ENDPOINT_KEYS, REDACTED, may_hold_credentials};
-pub use schema::{SUBSYSTEMS, SettingKey, Subsystem};
+use crate::declare::{Group, Key, REDACTED, Setting};
+use crate::names::subsystems;
+use crate::table::{audit_webhook, notify_postgres};
 
 /// The target name of a subsystem's default section.
-pub(crate) const DEFAULT_TARGET: &str = "_";
+pub const DEFAULT_TARGET: &str = "_";
 
 /// The settings that differ from their defaults.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Settings(BTreeMap<Section, Values>);
 
 /// The configured values of one section.
-pub(crate) type Values = BTreeMap<&'static SettingKey, String>;
+type Values = BTreeMap<&'static Key, String>;
 
 /// A subsystem and one of its targets, such as `identity_openid:dex`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Section {
-    pub(crate) subsystem: &'static Subsystem,
-    pub(crate) target: String,
+pub struct Section {
+    /// The subsystem.
+    pub subsystem: &'static Group,
+    /// The target name in lower case, or [`DEFAULT_TARGET`].
+    pub target: String,
 }
 
-pub(crate) fn config_error(message: impl Into<String>) -> S3Error {
-    S3Error::new(ErrorCode::XMinioConfigError, message.into())
+/// Why a line of settings is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(String);
+
+fn config_error(message: impl Into<String>) -> ConfigError {
+    ConfigError(message.into())
 }
 
 impl Section {
     /// Returns the unnamed section of `subsystem`.
-    pub(crate) fn default_for(subsystem: &'static Subsystem) -> Self {
+    pub fn default_for(subsystem: &'static Group) -> Self {
         Self {
             subsystem,
             target: DEFAULT_TARGET.to_owned(),
         }
     }
 
-    pub(crate) fn parse(text: &str) -> Result<Self, S3Error> {
+    /// Parses `SUBSYSTEM` or `SUBSYSTEM:TARGET`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the subsystem is unknown, or cannot have this target.
+    pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let (name, target) = text.split_once(':').unwrap_or((text, DEFAULT_TARGET));
-        let subsystem = SUBSYSTEMS.iter().find(|def| def.name == name);
+        let subsystem = subsystems().find(|def| def.name == name);
         let subsystem =
             subsystem.ok_or_else(|| config_error(format!("unknown sub-system {name}")))?;
         let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-        if target != DEFAULT_TARGET && !subsystem.multiple_targets {
+        if target != DEFAULT_TARGET && !subsystem.has_targets() {
             return Err(config_error(format!(
                 "sub-system {name} does not support named targets"
             )));
@@ -75,10 +84,11 @@ impl Section {
     /// Returns a key whose variables clash with this notification target's. For example, `sasl` of
     /// the target `password` has the same variable as the default target's secret `sasl_password`.
     fn shadowed_key(&self) -> Option<&'static str> {
-        let is_own = |kind: &Kind| kind.subsystem() == self.subsystem.name;
-        let aliases = Kind::ALL.into_iter().find(is_own)?.variable_aliases();
-        let keys = self.subsystem.keys.iter().map(|key| key.name);
-        let mut names = keys.clone().chain(aliases.iter().copied());
+        if !self.subsystem.name.starts_with("notify_") {
+            return None;
+        }
+        let keys = self.subsystem.runtime_keys().map(|key| key.name);
+        let mut names = self.subsystem.keys.iter().map(|key| key.name);
         let target = format!("{}_", self.target);
         names.find(|name| {
             let suffixes = keys.clone();
@@ -87,14 +97,16 @@ impl Section {
         })
     }
 
-    pub(crate) fn key(&self, name: &str) -> Result<&'static SettingKey, S3Error> {
-        let Subsystem {
-            name: subsystem,
-            keys,
-            ..
-        } = self.subsystem;
-        keys.iter().find(|key| key.name == name).ok_or_else(|| {
-            let known: Vec<&str> = keys.iter().map(|key| key.name).collect();
+    /// Looks up a key of the subsystem.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `admin config` has no such key.
+    pub fn key(&self, name: &str) -> Result<&'static Key, ConfigError> {
+        let subsystem = self.subsystem.name;
+        let keys = self.subsystem.runtime_keys();
+        keys.clone().find(|key| key.name == name).ok_or_else(|| {
+            let known: Vec<&str> = keys.map(|key| key.name).collect();
             let known = known.join(", ");
             config_error(format!(
                 "unknown key {name} of sub-system {subsystem}, which has {known}"
@@ -103,8 +115,8 @@ impl Section {
     }
 
     /// Returns the name of the equivalent environment variable, without its prefix.
-    pub(crate) fn env_name(&self, key: &SettingKey) -> String {
-        let name = format!("{}_{}", self.subsystem.name, key.name).to_uppercase();
+    pub fn env_name(&self, key: &Key) -> String {
+        let name = self.subsystem.variable(key);
         match self.target.as_str() {
             DEFAULT_TARGET => name,
             target => format!("{name}_{}", target.to_uppercase()),
@@ -144,21 +156,28 @@ impl Settings {
     ///
     /// # Errors
     ///
-    /// `XMinioConfigError` for a malformed line, an unknown subsystem or key, or a link-local
-    /// endpoint.
-    pub fn parse(text: &str) -> Result<Self, S3Error> {
+    /// Fails if a line is malformed, or has an unknown subsystem or key.
+    pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let mut settings = Self::default();
         settings.set_all(text)?;
         Ok(settings)
     }
 
     /// Applies all lines of `text`, leaving other settings unchanged.
-    pub(crate) fn set_all(&mut self, text: &str) -> Result<(), S3Error> {
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::parse`].
+    pub fn set_all(&mut self, text: &str) -> Result<(), ConfigError> {
         content_lines(text).try_for_each(|line| self.set(line))
     }
 
     /// Applies one line.
-    pub(crate) fn set(&mut self, line: &str) -> Result<(), S3Error> {
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::parse`].
+    pub fn set(&mut self, line: &str) -> Result<(), ConfigError> {
         let (name, rest) = split_section(line);
         let section = Section::parse(name)?;
         let pairs = parse_pairs(rest)?;
@@ -170,26 +189,26 @@ impl Settings {
         let values = self.0.entry(section.clone()).or_default();
         for (name, value) in pairs {
             let key = section.key(&name)?;
-            if ENDPOINT_KEYS.contains(&key.name) && is_link_local_endpoint(&value) {
-                return Err(config_error(format!(
-                    "{section} {name}: link-local addresses are not allowed"
-                )));
+            if value.is_empty() || value == key.default {
+                values.remove(key);
+            } else {
+                values.insert(key, value);
             }
-            match value.is_empty() || value == key.default {
-                true => values.remove(key),
-                false => values.insert(key, value),
-            };
         }
         self.0.retain(|_, values| !values.is_empty());
         Ok(())
     }
 
     /// Resets a section to its defaults, or only the keys listed after the section name.
-    pub(crate) fn reset(&mut self, line: &str) -> Result<(), S3Error> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the subsystem or a key is unknown.
+    pub fn reset(&mut self, line: &str) -> Result<(), ConfigError> {
         let mut words = line.split_whitespace();
         let section = Section::parse(words.next().unwrap_or_default())?;
         let keys = words.map(|name| section.key(name));
-        let keys: Vec<&SettingKey> = keys.collect::<Result<_, _>>()?;
+        let keys: Vec<&Key> = keys.collect::<Result<_, _>>()?;
         let values = self.0.entry(section).or_default();
         values.retain(|key, _| !keys.is_empty() && !keys.contains(key));
         self.0.retain(|_, values| !values.is_empty());
@@ -197,7 +216,11 @@ impl Settings {
     }
 
     /// Replaces redaction placeholders, which a client sent back, with the secrets from `old`.
-    pub(crate) fn restore_secrets(&mut self, old: &Self) -> Result<(), S3Error> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if `old` has no value for a placeholder.
+    pub fn restore_secrets(&mut self, old: &Self) -> Result<(), ConfigError> {
         for (section, values) in &mut self.0 {
             for (key, value) in values {
                 if key.may_be_secret() && value == REDACTED {
@@ -216,12 +239,12 @@ impl Settings {
     }
 
     /// Replaces the environment variable names in an error message with setting names.
-    pub(crate) fn replace_env_names(&self, message: &str) -> String {
-        let defaults = SUBSYSTEMS.iter().map(Section::default_for);
+    pub fn replace_env_names(&self, message: &str) -> String {
+        let defaults = subsystems().map(Section::default_for);
         let sections: BTreeSet<Section> = self.0.keys().cloned().chain(defaults).collect();
         let mut names: Vec<(String, String)> = Vec::new();
         for section in &sections {
-            let keys = section.subsystem.keys.iter();
+            let keys = section.subsystem.runtime_keys();
             names.extend(keys.map(|key| {
                 let variable = format!("MINIO_{}", section.env_name(key));
                 (variable, format!("{section} {}", key.name))
@@ -235,7 +258,7 @@ impl Settings {
     }
 
     /// Formats the settings with secrets redacted.
-    pub(crate) fn to_redacted_string(&self) -> String {
+    pub fn to_redacted_string(&self) -> String {
         let lines = self.0.iter().map(|(section, values)| {
             let values = values.iter();
             let values = values.map(|(key, value)| (key.name, key.redact(value)));
@@ -244,13 +267,26 @@ impl Settings {
         lines.collect()
     }
 
+    /// Returns the value of a setting without targets, if a valid one is stored.
+    pub fn get<T>(&self, setting: &Setting<T>) -> Option<T> {
+        setting.parse(self.to_env().get(&setting.variable())?)
+    }
+
+    /// Returns the addresses of external services, each with its section and key.
+    pub fn endpoints(&self) -> impl Iterator<Item = (&Section, &'static Key, &str)> {
+        self.0.iter().filter_map(|(section, values)| {
+            let key = section.subsystem.endpoint()?;
+            Some((section, key, values.get(key)?.as_str()))
+        })
+    }
+
     /// Returns the values of a section, or `None` if it has none.
-    pub(crate) fn section(&self, section: &Section) -> Option<&Values> {
+    pub fn section(&self, section: &Section) -> Option<&Values> {
         self.0.get(section)
     }
 
     /// Returns the sections of `subsystem` that have values.
-    pub(crate) fn sections(&self, subsystem: &'static Subsystem) -> impl Iterator<Item = &Section> {
+    pub fn sections(&self, subsystem: &'static Group) -> impl Iterator<Item = &Section> {
         let all = self.0.keys();
         all.filter(move |section| section.subsystem == subsystem)
     }
@@ -262,12 +298,8 @@ impl Settings {
     #[must_use]
     pub fn without_env_audit_targets(mut self, is_set: impl Fn(&str) -> bool) -> Self {
         self.0.retain(|section, _| {
-            let mut variables = section
-                .subsystem
-                .keys
-                .iter()
-                .map(|key| section.env_name(key));
-            !variables.any(|name| name.starts_with("AUDIT_WEBHOOK_ENDPOINT") && is_set(&name))
+            *section.subsystem != audit_webhook::GROUP
+                || !is_set(&section.env_name(&audit_webhook::ENDPOINT))
         });
         self
     }
@@ -295,7 +327,7 @@ impl fmt::Display for Settings {
 }
 
 /// Formats one section as a line.
-pub(crate) fn format_line<'a>(
+pub fn format_line<'a>(
     section: &Section,
     values: impl Iterator<Item = (&'a str, &'a str)>,
 ) -> String {
@@ -314,7 +346,7 @@ pub(crate) fn format_line<'a>(
 
 /// Parses `a=1 b="two words"`. Shells strip quotes, so a word that is not a pair is appended to the
 /// previous value.
-fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, S3Error> {
+fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, ConfigError> {
     if text.contains('\n') {
         // A newline would inject a second setting when the stored text is parsed.
         return Err(config_error("a value must not contain a line break"));
@@ -332,12 +364,12 @@ fn parse_pairs(text: &str) -> Result<Vec<(String, String)>, S3Error> {
     for word in words.filter(|word| !word.is_empty()) {
         // PostgreSQL's connection string consists of pairs itself, and `mc` sends it unquoted.
         let is_nested = |name: &str| {
-            let is_key = |subsystem: &Subsystem| subsystem.keys.iter().any(|key| key.name == name);
-            let mut subsystems = SUBSYSTEMS.iter();
-            pairs
-                .last()
-                .is_some_and(|(key, _)| key == Kind::Postgres.endpoint_key())
-                && !subsystems.any(|it| it.name == Kind::Postgres.subsystem() && is_key(it))
+            let previous = pairs.last().map(|(key, _)| key.as_str());
+            previous == Some(notify_postgres::CONNECTION_STRING.name)
+                && !notify_postgres::GROUP
+                    .keys
+                    .iter()
+                    .any(|key| key.name == name)
         };
         let pair = word.split_once('=');
         let pair = pair.filter(|(name, _)| is_name(name) && !is_nested(name));
@@ -371,10 +403,8 @@ fn split_section(line: &str) -> (&str, &str) {
 mod tests {
     use super::*;
 
-    fn error_message(result: Result<impl Sized, S3Error>) -> String {
-        let error = result.err().unwrap();
-        assert_eq!(error.code, ErrorCode::XMinioConfigError);
-        error.message.into_owned()
+    fn error_message(result: Result<impl Sized, ConfigError>) -> String {
+        result.err().unwrap().to_string()
     }
 
     #[test]

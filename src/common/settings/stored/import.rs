@@ -1,10 +1,9 @@
 //! Imports the output of `config export` from Sarsen or MinIO. MinIO exports all of its settings,
 //! including defaults.
 
-use s3_types::S3Error;
-
 use super::{
-    Section, Settings, config_error, content_lines, format_line, parse_pairs, split_section,
+    ConfigError, Section, Settings, config_error, content_lines, format_line, parse_pairs,
+    split_section,
 };
 
 /// The defaults that MinIO exports, as of its August 2023 and January 2025 releases.
@@ -53,8 +52,12 @@ impl Settings {
     ///
     /// A MinIO export is recognized by defaults for settings that Sarsen does not have. Only its
     /// non-default values are imported, so that MinIO's `bitrotscan=off` does not disable
-    /// scrubbing. If any of those is unsupported, the import fails and lists them all.
-    pub(crate) fn import(text: &str) -> Result<Self, S3Error> {
+    /// scrubbing.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a line is malformed or a value is unsupported. The error lists all of the latter.
+    pub fn import(text: &str) -> Result<Self, ConfigError> {
         let mut entries = Vec::new();
         for (section, rest) in content_lines(text).map(split_section) {
             let to_entry = |(key, value)| ExportEntry {
@@ -100,7 +103,7 @@ mod tests {
     const MINIO_EXPORT: &str = include_str!("exported-by-minio.txt");
 
     fn import_text(text: &str) -> Result<String, String> {
-        let settings = Settings::import(text).map_err(|error| error.message.into_owned())?;
+        let settings = Settings::import(text).map_err(|error| error.to_string())?;
         Ok(settings.to_string())
     }
 
