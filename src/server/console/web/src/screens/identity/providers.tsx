@@ -15,14 +15,14 @@ export function Providers() {
   return (
     <>
       <Panel title="OpenID Connect" description="Each provider gets a button on the sign-in page.">
-        <Targets subsystem="identity_openid" noun="OIDC provider" addressKey="config_url" />
+        <Targets subsystem="identity_openid" noun="OIDC provider" />
         <CopyField label="Redirect URI to register with the provider" value={callback.href} />
       </Panel>
       <Panel
         title="LDAP"
         description="Directory users can sign in once a policy is attached to them or to one of their groups."
       >
-        <Targets subsystem="identity_ldap" noun="LDAP server" addressKey="server_addr">
+        <Targets subsystem="identity_ldap" noun="LDAP server">
           <Button onClick={() => openDialog(<AttachLdapDialog />)}>Attach policies</Button>
         </Targets>
       </Panel>
@@ -30,7 +30,7 @@ export function Providers() {
         title="Identity plugin"
         description="An external service that validates custom tokens for STS."
       >
-        <Targets subsystem="identity_plugin" noun="identity plugin" addressKey="url" />
+        <Targets subsystem="identity_plugin" noun="identity plugin" />
       </Panel>
     </>
   );

@@ -5,7 +5,10 @@ import { ALIAS, command } from "../../format";
 
 export interface KeyHelp {
   key: string;
+  /** Such as `duration` or `secret`, or choices separated by `|`. */
   type: string;
+  /** False for the address of an external service. */
+  optional: boolean;
   description: string;
 }
 

@@ -33,10 +33,10 @@ function Webhooks() {
         title="Audit webhooks"
         description="Receive a record of each request, including those made in this console."
       >
-        <Targets subsystem="audit_webhook" noun="audit webhook" addressKey="endpoint" />
+        <Targets subsystem="audit_webhook" noun="audit webhook" />
       </Panel>
       <Panel title="Log webhooks" description="Receive the server logs of all nodes.">
-        <Targets subsystem="logger_webhook" noun="log webhook" addressKey="endpoint" />
+        <Targets subsystem="logger_webhook" noun="log webhook" />
       </Panel>
     </>
   );

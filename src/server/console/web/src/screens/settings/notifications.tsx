@@ -23,13 +23,13 @@ import { UndeliveredEvents } from "./undelivered-events";
 const REFRESH_MS = 5000;
 
 const KINDS = [
-  { value: "notify_webhook", label: "Webhook", addressKey: "endpoint" },
-  { value: "notify_amqp", label: "AMQP", addressKey: "url" },
-  { value: "notify_kafka", label: "Kafka", addressKey: "brokers" },
-  { value: "notify_mqtt", label: "MQTT", addressKey: "broker" },
-  { value: "notify_nats", label: "NATS", addressKey: "address" },
-  { value: "notify_postgres", label: "PostgreSQL", addressKey: "connection_string" },
-  { value: "notify_redis", label: "Redis", addressKey: "address" },
+  { value: "notify_webhook", label: "Webhook" },
+  { value: "notify_amqp", label: "AMQP" },
+  { value: "notify_kafka", label: "Kafka" },
+  { value: "notify_mqtt", label: "MQTT" },
+  { value: "notify_nats", label: "NATS" },
+  { value: "notify_postgres", label: "PostgreSQL" },
+  { value: "notify_redis", label: "Redis" },
 ];
 
 const TONES = {
@@ -160,11 +160,10 @@ function StatusTable({ targets }: { targets: TargetStatus[] }) {
 
 function TargetSettings() {
   const [subsystem, setSubsystem] = useState("notify_webhook");
-  const { addressKey } = KINDS.find(({ value }) => value === subsystem)!;
   return (
     <Panel title="Target settings" description="A target must be reachable when you save it.">
       <Select label="Type" options={KINDS} value={subsystem} onChange={setSubsystem} />
-      <Targets subsystem={subsystem} noun="target" addressKey={addressKey} />
+      <Targets subsystem={subsystem} noun="target" />
     </Panel>
   );
 }

@@ -28,18 +28,19 @@ import { SettingFields } from "./fields";
 interface TargetKind {
   subsystem: string;
   noun: string;
-  /** The key that holds the address. A section without one is not configured. */
-  addressKey: string;
 }
 
 type TargetProps = TargetKind & { help: Help };
+
+/** Returns the key that holds the address. A section without one is not configured. */
+const addressKeyOf = (help: Help) => help.keysHelp.find(({ optional }) => !optional)?.key ?? "";
 
 /** Lists and edits external services, such as webhooks. `children` appear once there is one. */
 export function Targets({ children, ...kind }: TargetKind & { children?: ComponentChildren }) {
   return (
     <Async query={useQuery(() => fetchSubsystem(kind.subsystem), [kind.subsystem])}>
       {({ help, sections }) => {
-        const targets = sections.filter((section) => section.values[kind.addressKey]);
+        const targets = sections.filter((section) => section.values[addressKeyOf(help)]);
         const add = () =>
           openDialog(
             <TargetDialog {...kind} help={help} taken={targets.map(({ name }) => name)} />,
@@ -65,7 +66,8 @@ export function Targets({ children, ...kind }: TargetKind & { children?: Compone
 }
 
 function Target(props: TargetProps & { section: Section }) {
-  const { section, noun, addressKey } = props;
+  const { section, noun, help } = props;
+  const addressKey = addressKeyOf(help);
   const title = section.name.split(":")[1] ?? capitalize(noun);
   const remove = () =>
     confirmAction({
@@ -95,7 +97,6 @@ function Target(props: TargetProps & { section: Section }) {
 function TargetDialog({
   subsystem,
   noun,
-  addressKey,
   help,
   section,
   taken,
@@ -127,13 +128,7 @@ function TargetDialog({
           onChange={setTarget}
         />
       )}
-      <SettingFields
-        help={help}
-        section={section}
-        changes={changes}
-        onChange={setChanges}
-        requiredKey={addressKey}
-      />
+      <SettingFields help={help} section={section} changes={changes} onChange={setChanges} />
     </FormDialog>
   );
 }
