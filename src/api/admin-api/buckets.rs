@@ -1,6 +1,5 @@
 //! Export and import of bucket configuration in MinIO's archive format, with one folder per bucket.
 
-pub(crate) mod dry_run;
 pub(crate) mod quota;
 pub(crate) mod remote_targets;
 
@@ -335,9 +334,7 @@ fn notification_setting(
         ctx.state.buckets.get(name),
     );
     let current = bucket.map(Bucket::notification_rules).unwrap_or_default();
-    ctx.deployment
-        .notifier()
-        .check_rules(name, &rules, current)?;
+    ctx.notifier.check_rules(name, &rules, current)?;
     Ok(BucketSetting::notification(rules))
 }
 

@@ -14,6 +14,8 @@ use bytes::Bytes;
 use cluster_state::{ClusterState, Command, IdentityChange, IndexKey, ServiceAccount, State};
 use iam::RequestContext;
 use kms::Keyring;
+use notify::Notifier;
+use replication::Replicator;
 use s3_types::{ErrorCode, S3Error};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,33 +29,39 @@ use crate::request::from_json;
 use crate::response::{AdminResponse, map_propose_error, raw_json_response, to_json};
 
 /// An authorized admin request and the services that its handler needs.
-pub(crate) struct AdminContext {
+pub struct AdminContext {
     /// Proof of authorization.
     pub(crate) permit: Permit,
-    pub(crate) requester: Arc<RequestContext>,
+    /// The caller's identity and policies.
+    pub requester: Arc<RequestContext>,
     /// The condition values that do not depend on the caller's identity, for simulated requests.
     pub(crate) base_conditions: ConditionValues,
     /// When the request arrived.
-    pub(crate) now: Timestamp,
+    pub now: Timestamp,
     /// Snapshot of the cluster state at the start of the request.
-    pub(crate) state: Arc<State>,
+    pub state: Arc<State>,
     pub(crate) cluster_state: Arc<ClusterState>,
     pub(crate) deployment: Arc<dyn Deployment>,
     pub(crate) keyring: Arc<Keyring>,
-    pub(crate) connection: Arc<Connection>,
-    pub(crate) ldap: Option<Arc<LdapProvider>>,
+    pub(crate) replicator: Arc<Replicator>,
+    pub(crate) notifier: Arc<Notifier>,
+    /// The connection that resources are charged to.
+    pub connection: Arc<Connection>,
+    /// The LDAP identity provider, if any.
+    pub ldap: Option<Arc<LdapProvider>>,
     /// The caller's secret key, which encrypts sensitive request and response bodies.
     pub(crate) secret: SecretKey,
     /// Whether the console gateway built the request. Its bodies are then not encrypted.
     pub(crate) is_console: bool,
-    pub(crate) body: Bytes,
+    /// The request body.
+    pub body: Bytes,
     /// The admin request slot, which the handler holds until the response starts.
     pub(crate) slot: Weak<admission::Permit>,
 }
 
 impl AdminContext {
     /// Returns the access key that signed the request.
-    pub(crate) fn access_key(&self) -> &str {
+    pub fn access_key(&self) -> &str {
         let key = self.requester.identity().access_key();
         key.map_or("", |key| key.as_str())
     }
@@ -130,7 +138,7 @@ impl AdminContext {
     }
 
     /// Authorizes an additional action, for requests whose body determines the action.
-    pub(crate) fn authorize(&self, action: Action) -> Result<Permit, S3Error> {
+    pub fn authorize(&self, action: Action) -> Result<Permit, S3Error> {
         self.requester
             .authorize(&self.state, action, Resource::Service)
     }
@@ -142,7 +150,7 @@ impl AdminContext {
     }
 
     /// Parses the request body as JSON.
-    pub(crate) fn json_body<T: DeserializeOwned>(&self) -> Result<T, S3Error> {
+    pub fn json_body<T: DeserializeOwned>(&self) -> Result<T, S3Error> {
         from_json(&self.body)
     }
 
@@ -177,7 +185,7 @@ impl AdminContext {
     }
 
     /// Commits a command and waits until every live node has applied it.
-    pub(crate) async fn propose(&self, command: Command) -> Result<(), S3Error> {
+    pub async fn propose(&self, command: Command) -> Result<(), S3Error> {
         read_only::check_writable(&command, self)?;
         let principal = self.requester.principal(&self.state);
         let result = self.cluster_state.propose_as(principal, command).await;
@@ -221,7 +229,7 @@ impl AdminContext {
     /// Runs CPU-bound `work`, such as a key derivation, on a blocking thread.
     ///
     /// The work continues if the client disconnects, so it holds the request's slot.
-    pub(crate) async fn run_blocking<T: Send + 'static>(
+    pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Option<T> + Send + 'static,
     ) -> Option<T> {

@@ -5,8 +5,8 @@
 //! - Every admin route requires a `Permit`, which only the `auth` crate can create.
 //! - Users, policies and settings are stored only in the cluster state. A change is acknowledged
 //!   once every live node has applied it.
-//! - This crate does not access drives, objects or peers directly. The server provides them through
-//!   the [`Deployment`] trait.
+//! - This crate does not access drives, objects or peers directly. It routes and authorizes each
+//!   [`NodeOp`], and passes it to [`Deployment::handle`].
 //!
 //! # Examples
 //!
@@ -17,56 +17,52 @@
 //! assert!(!AdminHandler::handles_path("/bucket/key"));
 //! ```
 
-mod archive;
+pub mod archive;
 mod buckets;
 mod cluster;
 mod config;
 mod context;
 mod deployment;
-mod diagnostics;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod iam;
 mod keyed_semaphore;
 mod kms;
+mod node_op;
 mod outbound;
 mod providers;
 mod request;
-mod response;
+pub mod response;
 mod router;
 mod sts;
 mod unsupported;
 
-pub use admin_types::info::{FaultTolerance, Tolerance};
-pub use deployment::availability::Availability;
-pub use deployment::damage::{DamageControl, DamagedVersion};
-pub use deployment::diagnostics::{
-    Diagnostics, DriveTestParams, ObjectTestParams, Profile, ProfileRequest, RecordsByDrive,
-    SpeedTestRequest, StreamRequest, TraceKind,
+pub use context::AdminContext;
+pub use deployment::Deployment;
+pub use iam::account::describe_account;
+pub use kms::batch::{batch_job_metrics, notify_finished_jobs};
+pub use kms::master_keys::cached_kms_status;
+pub use node_op::NodeOp;
+pub use node_op::damage::{DamageFilter, DamageOp, DamageTarget};
+pub use node_op::diagnostics::{DiagnosticOp, InspectTarget, NodeNames};
+pub use node_op::events::BacklogOp;
+pub use node_op::heal::{
+    HealJobError, HealOp, HealReport, HealRequest, HealScope, HealState, HealedKey,
 };
-pub use deployment::events::EventControl;
-pub use deployment::heal::{
-    HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey,
+pub use node_op::metrics::{MetricsRequest, metric_kinds};
+pub use node_op::monitoring::{AssumedFailures, FaultMapRequest, HistoryRequest};
+pub use node_op::speed_test::{DriveTestParams, ObjectTestParams, SpeedTestRequest};
+pub use node_op::trace::{StreamRequest, TraceKind};
+pub use node_op::update::{
+    ReleaseSource, RolloutAction, RolloutOptions, ServiceReply, UpdateOp, UpdateReply,
 };
-pub use deployment::host_metrics::{HostDriveMetrics, HostMemory, HostMetrics, HostMetricsByNode};
-pub use deployment::lifecycle_preview::LifecyclePreview;
-pub use deployment::monitoring::{
-    AssumedFailures, ByNode, MetricsSample, Monitoring, SamplesByNode,
-};
-pub use deployment::rollout::{ReleaseSource, RolloutAction, RolloutControl, RolloutOptions};
-pub use deployment::{
-    AbandonPlan, AdminFuture, Deployment, Drive, DriveState, LockedKey, Node, NodeState, Pool,
-    ReportedStatus, ServiceAction, UsageSnapshot,
-};
-pub use kms::batch::notify_finished_jobs;
 pub use providers::IdentityProviders;
-pub use providers::certificate::ClientCertificate;
 pub use providers::ldap::LdapProvider;
 pub use providers::oidc::OidcProvider;
 pub use providers::oidc::code_flow::{AuthorizationRequest, OidcTokens, encode_form};
 pub use providers::plugin::IdentityPlugin;
 pub use providers::throttle::{LoginAttempt, LoginThrottle};
-pub use response::streaming::StreamingBody;
+pub use request::invalid_argument;
 pub use response::{ResponseBody, map_propose_error};
 pub use router::AdminHandler;
 pub use sts::StsHandler;

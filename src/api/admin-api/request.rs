@@ -42,6 +42,6 @@ pub(crate) fn parse_bucket(name: &str) -> Result<BucketName, S3Error> {
 }
 
 /// Returns the error for an invalid parameter or field.
-pub(crate) fn invalid_argument(message: impl Into<String>) -> S3Error {
+pub fn invalid_argument(message: impl Into<String>) -> S3Error {
     S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message.into())
 }

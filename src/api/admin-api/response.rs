@@ -1,6 +1,6 @@
 //! Builds admin and STS responses, and maps cluster state errors to API errors.
 
-pub(crate) mod streaming;
+pub mod streaming;
 
 use bytes::Bytes;
 use cluster_state::{CommandError, Limit, ProposeError};
@@ -16,10 +16,11 @@ use self::streaming::StreamingBody;
 /// An admin API response body: buffered or streamed.
 pub type ResponseBody = Either<Full<Bytes>, StreamingBody>;
 
-pub(crate) type AdminResponse = Response<ResponseBody>;
+/// A response of the admin API or STS.
+pub type AdminResponse = Response<ResponseBody>;
 
 /// Builds an empty `200 OK` response.
-pub(crate) fn empty_response() -> AdminResponse {
+pub fn empty_response() -> AdminResponse {
     Response::new(Either::Left(Full::default()))
 }
 
@@ -31,11 +32,12 @@ pub(crate) fn no_content_response() -> AdminResponse {
 }
 
 /// Builds an unencrypted JSON response.
-pub(crate) fn json_response<T: Serialize>(document: &T) -> Result<AdminResponse, S3Error> {
+pub fn json_response<T: Serialize>(document: &T) -> Result<AdminResponse, S3Error> {
     to_json(document).map(raw_json_response)
 }
 
-pub(crate) fn raw_json_response(document: impl Into<Bytes>) -> AdminResponse {
+/// Builds a response from serialized JSON.
+pub fn raw_json_response(document: impl Into<Bytes>) -> AdminResponse {
     response_with_type("application/json", document.into())
 }
 
@@ -52,7 +54,7 @@ pub(crate) fn response_with_type(content_type: &'static str, document: Bytes) ->
 }
 
 /// Formats milliseconds since the Unix epoch as ISO 8601.
-pub(crate) fn format_time(millis: u64) -> String {
+pub fn format_time(millis: u64) -> String {
     iso8601(Timestamp::from_millis(millis))
 }
 

@@ -22,6 +22,8 @@ use iam::{
     RequestContext, RequestInfo, RequestInfoCell, new_request_id, request_span, run_to_completion,
 };
 use kms::Keyring;
+use notify::Notifier;
+use replication::Replicator;
 use s3_types::{Domains, ErrorCode, S3Error};
 use sha2::{Digest, Sha256};
 use tracing::Instrument;
@@ -29,14 +31,15 @@ use types::Timestamp;
 
 use self::cluster_op::ClusterOp;
 use self::op::{BODY_MAX, Op};
-use crate::cluster::{node_ca, update};
+use crate::context;
+use crate::context::AdminContext;
 use crate::context::delegation::CredentialLimits;
-use crate::context::{self, AdminContext};
 use crate::deployment::Deployment;
-use crate::diagnostics::{DiagnosticOp, speed_test};
 use crate::iam::links::LinkOp;
-use crate::iam::sessions::{self, RevokeRequest};
-use crate::iam::{groups, policies, root, service_accounts, users};
+use crate::iam::sessions::RevokeRequest;
+use crate::iam::{groups, policies, root, service_accounts, sessions, users};
+use crate::node_op::diagnostics::DiagnosticOp;
+use crate::node_op::{NodeOp, speed_test, update};
 use crate::providers::ldap::LdapProvider;
 use crate::request::read_body;
 use crate::response::{AdminResponse, raw_json_response, to_json};
@@ -48,31 +51,23 @@ const API_PREFIX: &str = "/minio/admin/v3/";
 
 /// HTTP handler for the admin API.
 pub struct AdminHandler {
-    iam: Arc<Iam>,
-    cluster_state: Arc<ClusterState>,
-    deployment: Arc<dyn Deployment>,
-    keyring: Arc<Keyring>,
-    ldap: Option<Arc<LdapProvider>>,
+    /// Authenticates and authorizes requests.
+    pub iam: Arc<Iam>,
+    /// This node's replica of the cluster state.
+    pub cluster_state: Arc<ClusterState>,
+    /// Executes the operations that need drives, objects or peers.
+    pub deployment: Arc<dyn Deployment>,
+    /// The master keys for server-side encryption.
+    pub keyring: Arc<Keyring>,
+    /// The outgoing bucket replication.
+    pub replicator: Arc<Replicator>,
+    /// The notification targets.
+    pub notifier: Arc<Notifier>,
+    /// The LDAP identity provider, if any.
+    pub ldap: Option<Arc<LdapProvider>>,
 }
 
 impl AdminHandler {
-    /// Creates the handler. `ldap` is the LDAP identity provider, if any.
-    pub fn new(
-        iam: Arc<Iam>,
-        cluster_state: Arc<ClusterState>,
-        deployment: Arc<dyn Deployment>,
-        keyring: Arc<Keyring>,
-        ldap: Option<Arc<LdapProvider>>,
-    ) -> Self {
-        Self {
-            iam,
-            cluster_state,
-            deployment,
-            keyring,
-            ldap,
-        }
-    }
-
     /// Returns whether `path` belongs to the admin or KMS API.
     pub fn handles_path(path: &str) -> bool {
         path.starts_with("/minio/admin/") || path.starts_with("/minio/kms/")
@@ -159,6 +154,8 @@ impl AdminHandler {
             state: Arc::clone(&identified.state),
             cluster_state: Arc::clone(&self.cluster_state),
             deployment: Arc::clone(&self.deployment),
+            replicator: Arc::clone(&self.replicator),
+            notifier: Arc::clone(&self.notifier),
             ldap: self.ldap.clone(),
             keyring: Arc::clone(&self.keyring),
             connection: Arc::clone(connection),
@@ -169,7 +166,16 @@ impl AdminHandler {
         };
         let (access_key, action) = (ctx.access_key().to_owned(), ctx.permit.action().as_str());
         let user = ctx.parent_user().to_owned();
-        let result = dispatch(op, ctx).await;
+        let result = if op.outlives_client() {
+            let slot = slot.clone();
+            let work = async move {
+                let _slot = slot;
+                dispatch(op, ctx).await
+            };
+            run_to_completion(work).await
+        } else {
+            dispatch(op, ctx).await
+        };
         if let Ok(response) = &result {
             let size = response.body().size_hint();
             if let Some(slot) = slot.filter(|_| size.lower() > UNACCOUNTED_RESPONSE_MAX) {
@@ -259,11 +265,11 @@ async fn receive_body(
     let body = match op {
         // Every use of a share link starts with this lookup in memory.
         Op::Links(LinkOp::DescribeSelf) => return Ok((Bytes::new(), None)),
-        Op::Cluster(ClusterOp::Diagnostic(DiagnosticOp::DevNull)) => {
+        Op::Node(NodeOp::Diagnostic(DiagnosticOp::DevNull)) => {
             speed_test::discard_body(incoming).await?;
             Bytes::new()
         }
-        Op::Cluster(ClusterOp::Update(op)) if op.accepts_bundle() => {
+        Op::Node(NodeOp::Update(op)) if op.accepts_bundle() => {
             slot = Some(acquire_slot().await?);
             update::read_bundle(incoming).await?
         }
@@ -321,7 +327,7 @@ fn authorize(
     required.is_self_service &= !is_restricted_session
         || matches!(
             op,
-            Op::Cluster(_) | Op::RevokeSessions(RevokeRequest::OwnType)
+            Op::Node(NodeOp::AccountInfo) | Op::RevokeSessions(RevokeRequest::OwnType)
         );
     if is_console && matches!(op, Op::RevokeSessions(RevokeRequest::OwnType)) {
         // A user who may sign in may sign out, even if a policy denies all admin actions.
@@ -335,8 +341,9 @@ fn authorize(
             CredentialLimits::of(requester.identity(), state).is_limited()
         }
         Op::RotateRoot
-        | Op::RotateNodeCa { .. }
-        | Op::Cluster(ClusterOp::PreviewAbandon(_) | ClusterOp::AbandonPool(_)) => !is_root,
+        | Op::Node(
+            NodeOp::RotateNodeCa { .. } | NodeOp::PreviewAbandon(_) | NodeOp::AbandonPool(_),
+        ) => !is_root,
         Op::Standby(op) => op.needs_root() && !is_root,
         _ => false,
     };
@@ -425,8 +432,6 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
             sessions::list_oidc(only.as_deref(), &user_filter, key_types, &ctx).await
         }
         Op::RotateRoot => root::rotate(&ctx).await,
-        Op::RotateNodeCa { revoke_sessions } => node_ca::rotate(revoke_sessions, &ctx).await,
-        Op::NodeCaStatus => node_ca::status(&ctx),
         Op::ListKeysBulk(realm, user_filter, key_types) => {
             service_accounts::list_bulk(realm, &user_filter, key_types, &ctx).await
         }
@@ -438,24 +443,15 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
         Op::Replication(op) => op.handle(&ctx).await,
         Op::Standby(op) => op.handle(&ctx).await,
         Op::Tenants(op) => op.handle(&ctx).await,
-        Op::FaultMap(request) => request.handle(&ctx).await,
-        Op::MetricsHistory(request) => request.handle(&ctx).await,
         Op::MasterKeys(op) => op.handle(&ctx).await,
         Op::Jobs(op) => op.handle(&ctx).await,
-        Op::Cluster(
-            task @ (ClusterOp::ImportIam(_)
-            | ClusterOp::ImportBuckets(_)
-            | ClusterOp::Service(..)
-            | ClusterOp::Update(_)),
-        ) => {
-            let slot = ctx.slot.upgrade();
-            let work = async move {
-                let _slot = slot;
-                task.handle(&ctx).await
-            };
-            run_to_completion(work).await
+        Op::Cluster(op) => op.handle(&ctx).await,
+        Op::Node(mut op) => {
+            if let NodeOp::Update(update) = &mut op {
+                update.attach_bundle(&ctx.body)?;
+            }
+            Arc::clone(&ctx.deployment).handle(op, &ctx).await
         }
-        Op::Cluster(task) => task.handle(&ctx).await,
     }
 }
 

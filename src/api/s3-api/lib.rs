@@ -30,7 +30,6 @@
 
 mod archive;
 mod bucket;
-mod bucket_stats;
 mod copy;
 mod error;
 mod events;
@@ -50,11 +49,7 @@ mod router;
 mod sse;
 mod upload_id;
 
-pub use bucket_stats::{
-    BucketCounters, BucketRequest, BucketStats, OperationCounters, TTFB_SECONDS,
-};
 pub use handler::{EventSubscriber, S3Handler, S3HandlerConfig};
 pub use quota::{Quotas, ScannedUsage, UsageSource};
-pub use request::slow_client::SlowClientDetector;
 pub use response::ResponseBody;
 pub use sse::replication::ReplicationDecryptor;

@@ -11,7 +11,6 @@ pub(crate) mod body;
 mod condition_keys;
 pub(crate) mod early_document;
 mod restrictions;
-pub(crate) mod slow_client;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

@@ -17,3 +17,44 @@ pub struct MetricsHistory {
     /// The nodes whose samples are missing from the sums.
     pub unreachable: Vec<String>,
 }
+
+/// The mean values of one node's metrics over an interval.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct MetricsSample {
+    /// The start of the interval, in Unix seconds.
+    pub time_secs: u64,
+    /// Rates per second and gauges, by name. All can be summed over nodes.
+    pub values: BTreeMap<String, f64>,
+}
+
+impl MetricsSample {
+    /// How often nodes take a sample, in seconds.
+    pub const INTERVAL_SECS: u64 = 10;
+    /// How long nodes keep their samples, in seconds.
+    pub const RETENTION_SECS: u64 = 24 * 3600;
+    /// The names of the rates, then those of the gauges. `ttfbMs` is the total time to first byte
+    /// of the requests of one second. `driveReadMs` and `driveWriteMs` are sums of the mean
+    /// latencies of `readingDrives` and `writingDrives` drives.
+    pub const NAMES: [&str; 19] = [
+        "requests",
+        "ttfbMs",
+        "clientErrors",
+        "serverErrors",
+        "receivedBytes",
+        "sentBytes",
+        "cpuCores",
+        "peerReceivedBytes",
+        "peerSentBytes",
+        "memoryBytes",
+        "usedBytes",
+        "totalBytes",
+        "onlineDrives",
+        "driveReadMs",
+        "readingDrives",
+        "driveWriteMs",
+        "writingDrives",
+        "activeRequests",
+        "waitingRequests",
+    ];
+}

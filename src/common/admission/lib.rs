@@ -11,23 +11,29 @@
 //! - Waiting requests are served in the order of how little their accounts hold.
 
 mod allocator;
+mod bucket_stats;
 mod connection;
 mod control;
 mod limit;
 mod meter;
 mod network;
 mod pool;
+mod slow_client;
 mod table;
 mod turns;
 
 pub use admin_types::tenants::CallerClass;
 pub use allocator::Account;
+pub use bucket_stats::{
+    BucketCounters, BucketRequest, BucketStats, OperationCounters, TTFB_SECONDS,
+};
 pub use connection::{Connection, Proposal};
 pub use control::{AdmissionControl, Occupancy};
 pub use limit::{Limit, Resource};
 pub use meter::{Meters, Traffic, busiest};
 pub use network::client_network;
 pub use pool::Permit;
+pub use slow_client::SlowClientDetector;
 
 #[cfg(test)]
 mod tests;

@@ -1,43 +1,56 @@
-//! Implements the admin API's view of the deployment, from gossip, the cluster state and node admin
-//! RPC.
+//! The handlers of the admin routes that need the running node.
+//!
+//! `admin-api` routes and authorizes each request. Every handler takes its [`AdminContext`], which
+//! holds the `Permit` and cannot be created in this crate.
 
 mod damage;
 mod diagnostics;
 mod events;
+mod fault_map;
+mod heal;
+mod health_info;
+mod history;
+mod info;
 mod lifecycle_preview;
-mod monitoring;
+mod metrics;
+mod node_ca;
+mod pools;
 mod providers;
+mod service;
+mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::{
-    AbandonPlan, AdminFuture, Deployment, Drive, DriveState, HealJobError, HealReport, HealRequest,
-    LockedKey, Node, NodeState, Pool, ReportedStatus, RolloutAction, RolloutControl,
-    RolloutOptions, ServiceAction, UsageSnapshot,
-};
-use admin_types::update::UpdateStatus;
-use membership::{NodeDriveStatus, NodeStatus};
-use proto::{Convert, admin as pb};
+use admin_api::response::AdminResponse;
+use admin_api::{AdminContext, Deployment, NodeOp, StreamRequest};
+use auth::Session;
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, join_all};
+use proto::{Method, admin as pb};
 use s3_types::S3Error;
+use serde::de::DeserializeOwned;
 use server_config::Config;
 use server_host::interfaces;
-use server_node::cluster::{ClusterHandle, ServingStatus};
-use server_node::drives::discovery::SetLayout;
-use server_node::drives::drive_handle::DriveHandle;
-use server_node::drives::status::drive_report;
+use server_host::metrics::HostMetrics;
+use server_node::cluster::ClusterHandle;
 use server_node::local_node::LocalNode;
-use server_node::rebalance;
+use server_node::streaming::stream_events;
 use server_telemetry::delivery::Outboxes;
 use settings::Settings;
-use tokio::sync::Mutex;
-use types::{BucketId, NodeId, Timestamp};
+use tokio::sync::{Mutex, mpsc};
+use types::NodeId;
 
 use crate::node_admin::from_document;
-use crate::pool_admin;
 use crate::update::Updater;
+
+/// Timeout for the host metrics of a peer.
+const HOST_METRICS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The result of each node, by address.
+type ByNode<T> = BTreeMap<String, Result<T, String>>;
 
 /// The backend of the admin API, which gathers data from all nodes.
 pub struct ClusterAdmin {
@@ -49,9 +62,6 @@ pub struct ClusterAdmin {
     /// Allows one speed test at a time, since concurrent ones would distort each other.
     speed_test_lock: Arc<Mutex<()>>,
 }
-
-/// Whether a node is alive, and its last reported status.
-type NodeReport = (bool, NodeStatus);
 
 impl ClusterAdmin {
     /// Creates the backend. `cluster_handle` is `None` in a single-node deployment.
@@ -90,300 +100,92 @@ impl ClusterAdmin {
         endpoints
     }
 
-    /// Returns the last reported status of each node.
-    fn node_reports(&self) -> BTreeMap<NodeId, NodeReport> {
-        let topology = &self.node.topology;
-        let Some(admin_client) = &self.node.admin_client else {
-            let status = NodeStatus {
-                version: release::VERSION.to_owned(),
-                ready: true,
-                uptime_s: self.started.elapsed().as_secs(),
-                live_nodes: BTreeSet::from([topology.node_id.as_u64()]),
-                drives: topology
-                    .local_handles()
-                    .map(|handle| drive_report(handle))
-                    .collect(),
-                certificate_expiry: self.node.certificate_expiry_s(),
-                node_ca: self.node.node_ca.applied_version().0,
-                ..NodeStatus::default()
-            };
-            return BTreeMap::from([(topology.node_id, (true, status))]);
-        };
-        let members = admin_client.members().view().into_iter();
-        members
-            .map(|member| (member.node, (member.alive, member.status)))
-            .collect()
+    /// Streams events from all nodes as JSON lines, until the receiver is dropped or this node
+    /// stops.
+    pub fn subscribe(&self, filter: &StreamRequest) -> mpsc::Receiver<Bytes> {
+        let node = &self.node;
+        let peers = node.admin_client.as_ref();
+        stream_events(
+            filter,
+            &node.sources,
+            peers,
+            &self.addresses(),
+            &node.draining,
+        )
     }
 
-    /// Returns a node's client address.
-    fn address(&self, node: NodeId) -> String {
-        let configured = self.config.nodes.get(&node).map(ToString::to_string);
-        let listen_address = || self.node.listening.first().map(ToString::to_string);
-        configured.or_else(listen_address).unwrap_or_default()
-    }
-
-    /// Returns the client addresses of all nodes.
-    fn addresses(&self) -> BTreeMap<NodeId, String> {
-        let nodes = self.node.topology.nodes().into_iter();
-        nodes.map(|node| (node, self.address(node))).collect()
-    }
-
-    /// Describes a drive from its node's reports. `pool` is an index into the listed pools, not a
-    /// pool number.
-    fn drive(
+    /// Sends a request to all live peers. A single node has none.
+    async fn broadcast<M: Method<pb::Request> + Clone>(
         &self,
-        set: &SetLayout<Arc<DriveHandle>>,
-        (pool, index): (usize, usize),
-        reports: &[NodeDriveStatus],
-    ) -> Drive {
-        let (handle, number) = (&set.drives[index], u8::try_from(index).unwrap_or(u8::MAX));
-        let pos = (set.id.0, set.id.1, number);
-        let report = reports
-            .iter()
-            .find(|report| (report.pool, report.set, report.index) == pos);
-        let state = report.map_or("offline", |report| report.state.as_str());
-        let view = self.node.cluster_state.view();
-        let known = view
-            .assignments
-            .get(&pos)
-            .map(|handle| handle.drive.clone());
-        let known = known.filter(|drive| !drive.is_empty());
-        let path = handle.path().display().to_string();
-        let node = self.config.nodes.get(&handle.node());
-        let node = node.map_or_else(String::new, |node| format!("{}://{node}", node.scheme));
-        Drive {
-            position: (pool, usize::from(set.id.1), index),
-            endpoint: format!("{node}{path}"),
-            path,
-            // Prefer the assigned ID, because a missing drive cannot report its own.
-            id: known
-                .or_else(|| report.map(|report| report.drive.clone()))
-                .unwrap_or_default(),
-            state: match state {
-                "online" | "full" => DriveState::Healthy,
-                "joining" => DriveState::Healing,
-                "read-only" => DriveState::ReadOnly,
-                _ => DriveState::Offline,
-            },
-            space: report
-                .map(|report| (report.total, report.free))
-                .filter(|(total, _)| *total > 0),
+        request: M,
+    ) -> Vec<(NodeId, Result<M::Response, String>)> {
+        match &self.node.admin_client {
+            Some(client) => client.broadcast(request).await,
+            None => Vec::new(),
         }
     }
-}
 
-impl RolloutControl for ClusterAdmin {
-    fn rollout(
-        &self,
-        action: RolloutAction,
-        options: RolloutOptions,
-    ) -> AdminFuture<Result<UpdateStatus, S3Error>> {
-        Arc::clone(&self.updater).handle(action, options)
+    /// Collects a document from each peer, and adds `local` for this node.
+    async fn collect<M, T>(&self, request: M, timeout: Duration, local: T) -> ByNode<T>
+    where
+        M: Method<pb::Request, Response = pb::JsonDocument> + Copy,
+        T: DeserializeOwned,
+    {
+        let known = self.addresses();
+        let unreachable = |address| (address, Err("node is unreachable".to_owned()));
+        let mut documents: ByNode<T> = known.values().cloned().map(unreachable).collect();
+        documents.insert(self.address(self.node.topology.node_id), Ok(local));
+        if let Some(client) = &self.node.admin_client {
+            let calls = client
+                .live_peers()
+                .filter(|peer| known.contains_key(&peer.node))
+                .map(|peer| async move {
+                    let response = client.call_with_timeout(peer.node, request, timeout).await;
+                    (self.address(peer.node), response.and_then(from_document))
+                });
+            documents.extend(join_all(calls).await);
+        }
+        documents
     }
 
-    fn available_version(&self) -> AdminFuture<Option<String>> {
-        let updater = Arc::clone(&self.updater);
-        Box::pin(async move { updater.available_version().await })
+    async fn host_metrics(&self) -> ByNode<HostMetrics> {
+        let local = self.node.host_metrics().await;
+        self.collect(pb::HostMetricsRequest {}, HOST_METRICS_TIMEOUT, local)
+            .await
     }
 }
 
 impl Deployment for ClusterAdmin {
-    fn pools(&self) -> Vec<Pool> {
-        let mut pools: BTreeMap<u16, Pool> = BTreeMap::new();
-        for set in &self.node.topology.sets {
-            let pool = pools.entry(set.id.0).or_insert_with(|| Pool {
-                number: set.id.0,
-                args: set.pattern.clone(),
-                summary: pool_admin::summarize(&self.node, set.id.0),
-                time_left: pool_admin::estimate_time_left(&self.node, set.id.0),
-                sets: 0,
-                drives: set.drives.len(),
-                standard: self.node.classes(set).standard,
-                reduced: self.node.classes(set).reduced,
-            });
-            pool.sets += 1;
-        }
-        pools.into_values().collect()
+    fn handle(
+        self: Arc<Self>,
+        op: NodeOp,
+        ctx: &AdminContext,
+    ) -> BoxFuture<'_, Result<AdminResponse, S3Error>> {
+        Box::pin(async move { dispatch(op, &self, ctx).await })
     }
 
-    fn nodes(&self) -> Vec<Node> {
-        let (topology, reports) = (&self.node.topology, self.node_reports());
-        let mut drives: BTreeMap<NodeId, Vec<Drive>> = BTreeMap::new();
-        let numbers: BTreeSet<u16> = topology.sets.iter().map(|set| set.id.0).collect();
-        for set in &topology.sets {
-            let pool = numbers
-                .iter()
-                .take_while(|number| **number < set.id.0)
-                .count();
-            for (index, handle) in set.drives.iter().enumerate() {
-                let reported = reports.get(&handle.node()).filter(|(alive, _)| *alive);
-                let reported = reported.map_or(&[][..], |(_, status)| &status.drives);
-                let drive = self.drive(set, (pool, index), reported);
-                drives.entry(handle.node()).or_default().push(drive);
-            }
-        }
-        let nodes = drives.keys().copied().collect::<Vec<_>>();
-        let reported = |status: &NodeStatus| ReportedStatus {
-            version: status.version.clone(),
-            uptime: Duration::from_secs(status.uptime_s),
-            staleness: Duration::from_secs(status.staleness_s),
-            certificate_expiry: status
-                .certificate_expiry
-                .map(|seconds| Timestamp::from_millis(seconds.saturating_mul(1000))),
-            node_ca: cluster_state::CaVersion(status.node_ca),
-            reachable: nodes
-                .iter()
-                .map(|node| {
-                    (
-                        self.address(*node),
-                        status.live_nodes.contains(&node.as_u64()),
-                    )
-                })
-                .collect(),
-        };
-        let node = |(node, drives): (NodeId, Vec<Drive>)| {
-            let status = reports.get(&node).filter(|(alive, _)| *alive);
-            let status = status.map(|(_, status)| status);
-            Node {
-                address: self.address(node),
-                state: match status {
-                    Some(status) if status.ready => NodeState::Online,
-                    Some(_) => NodeState::Starting,
-                    None => NodeState::Offline,
-                },
-                report: status.map(reported),
-                drives,
-            }
-        };
-        drives.into_iter().map(node).collect()
-    }
-
-    fn usage(&self) -> AdminFuture<Option<UsageSnapshot>> {
-        let node = Arc::clone(&self.node);
+    fn sessions(&self, only: Option<String>) -> BoxFuture<'_, BTreeMap<String, Session>> {
+        let node = &self.node;
         Box::pin(async move {
-            let newest = node.newest_usage().await;
-            (newest.counted_ms > 0).then(|| UsageSnapshot {
-                counted_at: Timestamp::from_millis(newest.counted_ms),
-                buckets: newest.buckets(),
-            })
-        })
-    }
-
-    fn check_decommission(&self, pool: u16, drain: bool) -> AdminFuture<Result<(), String>> {
-        let node = Arc::clone(&self.node);
-        Box::pin(async move {
-            match drain {
-                true => rebalance::check_can_drain(&node, pool).await,
-                false => rebalance::check_can_fill(&node, pool),
-            }
-        })
-    }
-
-    fn plan_abandon(&self, pool: u16) -> AdminFuture<Result<AbandonPlan, String>> {
-        let node = Arc::clone(&self.node);
-        Box::pin(async move { pool_admin::plan_abandon(&node, pool).await })
-    }
-
-    fn sync_leaseholders(&self) -> AdminFuture<Result<(), String>> {
-        let node = Arc::clone(&self.node);
-        Box::pin(async move {
-            let result = maintenance::sync_leaseholders(&node.cluster_state, &node.store).await;
-            result.map_err(|error| error.to_string())
-        })
-    }
-
-    fn replicator(&self) -> &replication::Replicator {
-        &self.node.replicator
-    }
-
-    fn locked_keys(&self) -> AdminFuture<Vec<LockedKey>> {
-        let mut locked = vec![(self.node.topology.node_id, self.node.locked_keys())];
-        let admin_client = self.node.admin_client.clone();
-        let addresses = self.addresses();
-        Box::pin(async move {
-            let peers = match &admin_client {
-                Some(admin_client) => admin_client.broadcast(pb::LockedKeysRequest {}).await,
-                None => Vec::new(),
-            };
-            locked.extend(
-                peers
-                    .into_iter()
-                    .filter_map(|(node, response)| Some((node, response.ok()?.keys))),
-            );
-            let convert = |(node, keys): (NodeId, Vec<pb::LockedKey>)| {
-                let node = addresses.get(&node).cloned().unwrap_or_default();
-                keys.into_iter().map(move |locked| LockedKey {
-                    bucket: BucketId::from_u64(locked.bucket),
-                    key: locked.key,
-                    held_for: Duration::from_millis(locked.held_ms),
-                    node: node.clone(),
-                })
-            };
-            locked.into_iter().flat_map(convert).collect()
-        })
-    }
-
-    fn service(&self, action: ServiceAction) -> AdminFuture<BTreeMap<String, Result<(), String>>> {
-        let (node, admin_client) = (Arc::clone(&self.node), self.node.admin_client.clone());
-        let (addresses, updater) = (self.addresses(), Arc::clone(&self.updater));
-        Box::pin(async move {
-            let address = |node| addresses.get(&node).cloned().unwrap_or_default();
-            let node_id = node.topology.node_id;
-            if action == ServiceAction::Restart
-                && let Err(reason) = updater.check_installed().await
-            {
-                return BTreeMap::from([(address(node_id), Err(reason))]);
-            }
-            let mut results = BTreeMap::from([(node_id, Ok(()))]);
-            if let Some(admin_client) = &admin_client {
-                let action = action.to_proto();
-                let peers = admin_client
-                    .broadcast(pb::ControlServiceRequest { action })
-                    .await;
-                results.extend(
-                    peers
-                        .into_iter()
-                        .map(|(node, response)| (node, response.map(drop))),
-                );
-            }
-            node.control.apply(action);
-            for node in addresses
-                .keys()
-                .filter(|_| action == ServiceAction::Unfreeze)
-            {
-                let no_response = || Err("node is unreachable and may still be frozen".to_owned());
-                results.entry(*node).or_insert_with(no_response);
-            }
-            results
+            let peers = node.admin_client.iter().flat_map(|all| all.live_peers());
+            let mut live: Vec<_> = peers.map(|member| member.node).collect();
+            live.push(node.topology.node_id);
+            let all = live
                 .into_iter()
-                .map(|(node, result)| (address(node), result))
+                .map(|target| list_sessions(target, only.as_deref(), node));
+            let all = join_all(all).await;
+            all.into_iter()
+                .flatten()
+                .map(|session| (session.access_key.clone(), session))
                 .collect()
         })
     }
 
-    fn heal(&self, command: HealRequest) -> AdminFuture<Result<HealReport, HealJobError>> {
-        let (node, admin_client) = (Arc::clone(&self.node), self.node.admin_client.clone());
+    fn sync_leaseholders(&self) -> BoxFuture<'_, Result<(), String>> {
+        let node = &self.node;
         Box::pin(async move {
-            let local = node.heal_jobs.handle(command.clone());
-            if let (
-                Ok(_),
-                HealRequest::Start {
-                    deep: true,
-                    dry_run: false,
-                    ..
-                },
-            ) = (&local, &command)
-            {
-                node.topology.request_verification();
-            }
-            let (Err(HealJobError::NoSuchJob), Some(admin_client)) = (&local, admin_client) else {
-                return local;
-            };
-            // The job may have been started on another node.
-            let request: pb::HealRequest = command.to_proto();
-            let mut responses = admin_client.broadcast(request).await.into_iter();
-            let report = responses.find_map(|(_, response)| response.and_then(from_document).ok());
-            report.map_or(local, Ok)
+            let result = maintenance::sync_leaseholders(&node.cluster_state, &node.store).await;
+            result.map_err(|error| error.to_string())
         })
     }
 
@@ -396,7 +198,7 @@ impl Deployment for ClusterAdmin {
         })
     }
 
-    fn probe_providers(&self, old: &Settings, new: &Settings) -> AdminFuture<Result<(), String>> {
+    fn probe_providers(&self, old: &Settings, new: &Settings) -> BoxFuture<'_, Result<(), String>> {
         let old = self
             .config
             .with_settings(old)
@@ -421,5 +223,74 @@ impl Deployment for ClusterAdmin {
 
     fn env_targets(&self, name: &str) -> BTreeSet<String> {
         self.config.env_targets(name)
+    }
+}
+
+async fn dispatch(
+    op: NodeOp,
+    admin: &Arc<ClusterAdmin>,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    match op {
+        NodeOp::AccountInfo => info::account_info(admin, ctx).await,
+        NodeOp::ServerInfo => info::info(admin, ctx).await,
+        NodeOp::StorageInfo => info::storage_info(admin, ctx),
+        NodeOp::DataUsage => info::data_usage(admin, ctx).await,
+        NodeOp::GetQuota { name, with_usage } => {
+            info::bucket_quota(&name, with_usage, admin, ctx).await
+        }
+        NodeOp::DryRunLifecycle(bucket, marker) => {
+            lifecycle_preview::dry_run(bucket, marker, admin, ctx).await
+        }
+        NodeOp::EventStatus(bucket) => events::status(bucket, admin, ctx).await,
+        NodeOp::EventBacklog(op) => events::manage_backlog(op, admin, ctx).await,
+        NodeOp::Diagnostic(op) => diagnostics::handle(op, admin, ctx).await,
+        NodeOp::Heal(route) => heal::heal(route, admin, ctx).await,
+        NodeOp::Damage(op) => damage::handle(op, admin, ctx).await,
+        NodeOp::BackgroundHealStatus => heal::background_status(admin, ctx).await,
+        NodeOp::Service(action, reply, options) => {
+            service::control(action, reply, options, admin, ctx).await
+        }
+        NodeOp::Update(op) => service::update(op, admin, ctx).await,
+        NodeOp::ForceUnlock(paths) => service::force_unlock(&paths, admin, ctx).await,
+        NodeOp::TopLocks(count_max) => service::top_locks(count_max, admin, ctx).await,
+        NodeOp::ListPools => pools::list(admin, ctx),
+        NodeOp::PoolStatus(pool) => pools::status(&pool, admin, ctx),
+        NodeOp::Decommission(pool, drain) => pools::decommission(&pool, drain, admin, ctx).await,
+        NodeOp::PreviewAbandon(pool) => pools::preview_abandon(&pool, admin, ctx).await,
+        NodeOp::AbandonPool(pool) => pools::abandon(&pool, admin, ctx).await,
+        NodeOp::StartRebalance => pools::start_rebalance(ctx).await,
+        NodeOp::RebalanceStatus => pools::rebalance_status(admin, ctx),
+        NodeOp::StopRebalance => pools::stop_rebalance(ctx).await,
+        NodeOp::RotateNodeCa { revoke_sessions } => {
+            node_ca::rotate(revoke_sessions, admin, ctx).await
+        }
+        NodeOp::NodeCaStatus => node_ca::status(admin, ctx),
+        NodeOp::FaultMap(request) => fault_map::handle(request, admin, ctx).await,
+        NodeOp::MetricsHistory(request) => history::metrics(request, admin, ctx).await,
+        NodeOp::TopTenants(scope) => history::top_tenants(scope, admin, ctx).await,
+    }
+}
+
+/// Lists one node's sessions. If a request fails, returns the pages received so far.
+async fn list_sessions(target: NodeId, only: Option<&str>, node: &LocalNode) -> Vec<Session> {
+    let mut all: Vec<Session> = Vec::new();
+    loop {
+        let after = all
+            .last()
+            .map_or_else(String::new, |last| last.access_key.clone());
+        let page = match &node.admin_client {
+            Some(admin_client) if target != node.topology.node_id => {
+                let only = only.map(str::to_owned);
+                let request = pb::SessionsRequest { after, only };
+                let response = admin_client.call(target, request).await;
+                response.and_then(from_document).unwrap_or_default()
+            }
+            _ => node.sessions(&after, only),
+        };
+        if page.is_empty() {
+            return all;
+        }
+        all.extend(page);
     }
 }

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use admin_api::ServiceAction;
 use admin_types::tenants::{Activity, Scope};
-use proto::admin::{self as pb, JsonDocument, Request, Response};
-use proto::{Convert, Empty};
+use proto::admin::{JsonDocument, Request, Response};
+use proto::node_control::ServiceAction;
+use proto::{Convert, Empty, admin as pb};
 use rpc::{CallError, RpcFuture, RpcHandler};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use admin_api::AbandonPlan;
 use cluster_state::{Pools, State};
 use drive::Drive;
 use server_node::bucket_usage::UsageSnapshot;
@@ -12,6 +11,14 @@ use server_node::local_node::{LocalNode, all_drives};
 use server_node::rebalance::strengths;
 use server_telemetry::router::MonitoredNode;
 use types::Slot;
+
+/// The effect of abandoning a lost pool.
+pub(crate) struct AbandonPlan {
+    /// The pools that take over its slots.
+    pub(crate) successors: Vec<u16>,
+    /// What is lost, as lines of text for the operator.
+    pub(crate) loss: String,
+}
 
 /// Checks that a pool is lost, and chooses the pools that take over its slots.
 pub(crate) async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<AbandonPlan, String> {
@@ -58,7 +65,6 @@ pub(crate) async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<AbandonP
         false => strongest.into_keys().collect(),
     };
     Ok(AbandonPlan {
-        pool,
         successors,
         loss: describe_loss(node, pool, &usage),
     })

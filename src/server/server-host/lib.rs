@@ -9,6 +9,7 @@
 pub mod allocator;
 pub mod certs;
 pub mod fs_check;
+pub mod metrics;
 pub mod panics;
 pub mod profile;
 pub mod secret;
@@ -22,7 +23,6 @@ use std::path::{Path, PathBuf};
 use std::thread::available_parallelism;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use admin_api::{HostMemory, HostMetrics};
 use procfs::net::InterfaceDeviceStatus;
 use procfs::{Current, CurrentSI, FromBufRead, KernelStats, ProcessCGroups};
 use rustix::fs::{major, minor};
@@ -30,6 +30,8 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::system::{sysinfo, uname};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+
+use crate::metrics::{HostMemory, HostMetrics};
 
 /// The fixed-point scale of load averages in sysinfo(2).
 const LOAD_UNIT: u64 = 1 << 16;

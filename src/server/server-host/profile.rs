@@ -5,11 +5,15 @@ use std::fmt::Write;
 use std::fs::read_to_string;
 use std::time::{Duration, Instant};
 
-use admin_api::{Profile, ProfileRequest};
 use parking_lot::Mutex;
 use procfs::process::{Process, Stat};
 use procfs::ticks_per_second;
+use proto::node_control::ProfileRequest;
 use tokio::time::sleep;
+
+/// A node's text reports by profile type. They are cheap, so all are returned regardless of the
+/// requested types.
+pub type Profile = BTreeMap<String, String>;
 
 /// The count and CPU time of the threads that share a name.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

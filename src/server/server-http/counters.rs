@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use admission::AdmissionControl;
+use admission::{AdmissionControl, BucketStats, TTFB_SECONDS};
 use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts};
-use s3_api::{BucketStats, TTFB_SECONDS};
 
 use crate::client_load::ClientLoad;
 use crate::console_counters::ConsoleCounters;

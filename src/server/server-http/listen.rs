@@ -17,19 +17,17 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::ClientCertificate;
 use admission::Connection;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use handshake::ConnectionKind;
-pub use handshake::{AlpnHandler, ConnectionFuture};
 use http::{Extensions, Request, Response};
 use http_body::Body;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use iam::IncomingBody;
+use iam::{ClientCertificate, IncomingBody};
 use parking_lot::Mutex;
 use request::{InFlightGuard, respond};
 use rustix::io::Errno;
@@ -46,6 +44,8 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::ProtocolVersion;
 
 use crate::counters::Metrics;
+
+pub use handshake::{AlpnHandler, ConnectionFuture};
 
 /// Maximum number of open connections. It is also capped at half of the open file limit, to leave
 /// descriptors for the drives. At the limit, a new connection evicts an existing one.
@@ -393,8 +393,8 @@ impl<S: Service> HttpServer<S> {
                 let is_tls13 =
                     stream.get_ref().1.protocol_version() == Some(ProtocolVersion::TLSv1_3);
                 let client_cert = stream.get_ref().1.peer_certificates();
-                let client_cert = client_cert.and_then(|chain| chain.first()).cloned();
-                let client_cert = client_cert.map(|leaf| ClientCertificate(Arc::new(leaf)));
+                let client_cert = client_cert.and_then(|chain| chain.first());
+                let client_cert = client_cert.map(|leaf| ClientCertificate(leaf[..].into()));
                 self.serve_http(
                     stream,
                     caller(Scheme::Https, is_tls13),

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use admin_api::{FaultTolerance, Tolerance};
+use admin_types::info::{FaultTolerance, Tolerance};
 use drive::{Drive, Status};
 use server_telemetry::health::{SetHealth, WriteBlocker};
 use server_telemetry::router::MonitoredNode;

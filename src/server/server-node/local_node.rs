@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::{HostDriveMetrics, HostMetrics};
 use admin_types::events::TargetStatus;
 use auth::Session;
 use cluster_state::{ClusterState, Credential, Lease};
@@ -18,6 +17,8 @@ use maintenance::MaintenanceStats;
 use membership::{Member, Membership, NodeDriveStatus, NodeHealStatus};
 use placement::StorageClasses;
 use proto::admin::{CanSpareRequest, LockedKey};
+use s3_api::Quotas;
+use server_host::metrics::{HostDriveMetrics, HostMetrics};
 use server_host::profile::Profiler;
 use server_host::shutdown::ServiceControl;
 use server_host::{device_counters, host_metrics};
@@ -81,6 +82,8 @@ pub struct LocalNode {
     pub maintenance: Arc<MaintenanceStats>,
     /// The latest bucket usage, summed here or fetched from the leader.
     pub usage: watch::Receiver<UsageSnapshot>,
+    /// Enforces the bucket quotas.
+    pub quotas: Arc<Quotas>,
     /// Freezes, restarts or stops this node.
     pub control: Arc<ServiceControl>,
     /// The root credential in this node's environment.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::MetricsSample;
+use admin_types::history::MetricsSample;
 use server_host::clock_ms;
 use server_http::counters::Metrics;
 use server_telemetry::metrics::MetricsReading;

@@ -5,19 +5,22 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-use admission::{Connection, Traffic};
+use admission::{BucketRequest, Connection, Traffic};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use iam::IncomingBody;
-use s3_api::{BucketRequest, ResponseBody, S3Handler};
-use server_config::Limits;
+use s3_api::{ResponseBody, S3Handler, S3HandlerConfig};
+use s3_types::Domains;
+use server_config::{Config, Limits};
 use server_http::client_load::ClientLoadGuard;
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, Service, to_client_connection};
 use server_telemetry::router::operation;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
+
+use crate::local_node::LocalNode;
 
 /// By default, one concurrent request is allowed per this many bytes of memory, within the bounds
 /// below. A slow download holds a quarter of it.
@@ -33,6 +36,24 @@ pub fn default_request_slots(memory: u64) -> usize {
     slots.clamp(REQUESTS_MIN, REQUESTS_MAX)
 }
 
+/// Connects an S3 handler to the components of a node. Its event streams are empty.
+pub fn s3_handler_config(node: &LocalNode, config: &Config) -> S3HandlerConfig {
+    S3HandlerConfig {
+        store: Arc::clone(&node.store),
+        cluster_state: Arc::clone(&node.cluster_state),
+        iam: Arc::clone(&node.iam),
+        keyring: Arc::clone(&node.keyring),
+        replicator: Arc::clone(&node.replicator),
+        encryption: config.keys.default_encryption.clone(),
+        region: config.region.clone(),
+        domains: Domains::new(config.domains.iter().map(String::as_str)),
+        body_idle_timeout: config.limits.idle_timeout,
+        quotas: Arc::clone(&node.quotas),
+        notifier: Arc::clone(&node.sources.notifier),
+        subscribe: Box::new(|_| mpsc::channel(1).1),
+    }
+}
+
 /// Passes requests to the S3 handler, which acquires a request slot after authentication.
 pub struct S3Service {
     handler: Arc<S3Handler>,
@@ -44,7 +65,7 @@ pub struct S3Service {
 impl S3Service {
     /// Creates the service, and applies the request limit to admission control.
     pub fn new(
-        handler: S3Handler,
+        config: S3HandlerConfig,
         metrics: Arc<Metrics>,
         default_request_slots: usize,
         limits: &Limits,
@@ -55,7 +76,7 @@ impl S3Service {
             .admission
             .set_request_limit(slots, limits.queue_timeout);
         Self {
-            handler: Arc::new(handler),
+            handler: Arc::new(S3Handler::new(config)),
             metrics,
             frozen,
         }

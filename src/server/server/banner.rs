@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
-use admin_api::FaultTolerance;
+use admin_types::info::FaultTolerance;
 use server_config::Banner;
 use server_host::secret::Secret;
 
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     fn sample_info() -> BannerInfo {
-        let drives = |drives| Some(admin_api::Tolerance { drives, nodes: 0 });
+        let drives = |drives| Some(admin_types::info::Tolerance { drives, nodes: 0 });
         BannerInfo {
             release_build: true,
             listening: vec!["[::]:9000".parse().unwrap()],

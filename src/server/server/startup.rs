@@ -7,8 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::{
-    Deployment, IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StreamRequest,
-    StsHandler,
+    IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StreamRequest, StsHandler,
 };
 use cluster_state::{ClusterState, Credential};
 use drive::AUDIT_QUEUES;
@@ -33,19 +32,19 @@ use server_http::cors::Cors;
 use server_http::counters::Metrics;
 use server_http::listen::{AlpnHandler, HttpServer, Service};
 use server_http::tls::Certificates;
-use server_node::bucket_usage::{self, UsageSnapshot};
+use server_node::bucket_usage::UsageSnapshot;
 use server_node::cluster::initial_buckets::create_initial_buckets;
 use server_node::cluster::{
     ClusterError, ClusterHandle, PeerAcceptor, StartedNode, start_single_node,
 };
-use server_node::drives::degraded;
 use server_node::drives::discovery::{
     INSPECT_TIMEOUT, Topology, flush_bootstrap_files, maintain_bootstrap_files, record_pools,
 };
 use server_node::drives::drive_handle::is_online;
-use server_node::drives::reattach::{self, DriveMonitor};
+use server_node::drives::reattach::DriveMonitor;
 use server_node::drives::state_init::{SINGLE_NODE_ID, configured_root};
 use server_node::drives::status::drive_report;
+use server_node::drives::{degraded, reattach};
 use server_node::heal_jobs::HealJobs;
 use server_node::keyring::{disable_core_dumps, open_keyring, spawn_key_tasks};
 use server_node::local_node::LocalNode;
@@ -53,9 +52,11 @@ use server_node::maintenance_context::ClusterConditions;
 use server_node::node_admin_client::NodeAdminClient;
 use server_node::reloadable::{Reloadable, effective_config};
 use server_node::replicator::new_replicator;
-use server_node::s3_service::{S3Service, default_request_slots};
+use server_node::s3_service::{S3Service, default_request_slots, s3_handler_config};
 use server_node::streaming::EventSources;
-use server_node::{ca_rotation, fault_tolerance, rebalance, rebuild, root_credential, status_log};
+use server_node::{
+    bucket_usage, ca_rotation, fault_tolerance, rebalance, rebuild, root_credential, status_log,
+};
 use server_telemetry::broadcast::Broadcaster;
 use server_telemetry::delivery::DiskQueue;
 use server_telemetry::log_buffer::LogBuffer;
@@ -396,7 +397,10 @@ fn build_node(
         &config.webhooks.ca_paths,
     );
     background.tasks.spawn(Arc::clone(&replicator).run());
+    let usage = background.usage.clone();
+    let quotas = Quotas::new(Box::new(move |bucket| usage.borrow().bytes(bucket)));
     let node = Arc::new(LocalNode {
+        quotas: Arc::new(quotas),
         iam,
         replicator,
         draining,
@@ -585,10 +589,8 @@ fn build_service(
     Arc<Reloadable<ApiStack>>,
 ) {
     let backend = ClusterAdmin::new(config, node, updater, started.cluster_handle.as_ref());
-    let backend: Arc<dyn Deployment> = Arc::new(backend);
-    let usage = node.usage.clone();
-    let quotas = Quotas::new(Box::new(move |bucket| usage.borrow().bytes(bucket)));
-    let (slots, quotas) = (default_request_slots(memory_max()), Arc::new(quotas));
+    let backend = Arc::new(backend);
+    let slots = default_request_slots(memory_max());
     let sinks = Arc::clone(&node.sources.sinks);
     let (node, metrics) = (Arc::clone(node), Arc::clone(metrics));
     let reloadable = Reloadable::new(config.clone(), &started.cluster_state, move |config| {
@@ -596,13 +598,15 @@ fn build_service(
         apply_settings(&node, config);
         let mut tasks = JoinSet::new();
         let ldap = start_ldap(&config.identity, &node.cluster_state, &mut tasks);
-        let admin = admin_api::AdminHandler::new(
-            Arc::clone(&node.iam),
-            Arc::clone(&node.cluster_state),
-            Arc::clone(&backend),
-            Arc::clone(&node.keyring),
-            ldap.clone(),
-        );
+        let admin = admin_api::AdminHandler {
+            iam: Arc::clone(&node.iam),
+            cluster_state: Arc::clone(&node.cluster_state),
+            deployment: Arc::<ClusterAdmin>::clone(&backend),
+            keyring: Arc::clone(&node.keyring),
+            replicator: Arc::clone(&node.replicator),
+            notifier: Arc::clone(&node.sources.notifier),
+            ldap: ldap.clone(),
+        };
         let sts = StsHandler::new(
             Arc::clone(&node.iam),
             Arc::clone(&node.cluster_state),
@@ -611,20 +615,10 @@ fn build_service(
         );
         let events = Arc::clone(&backend);
         let s3 = S3Service::new(
-            s3_api::S3Handler::new(s3_api::S3HandlerConfig {
-                store: Arc::clone(&node.store),
-                cluster_state: Arc::clone(&node.cluster_state),
-                iam: Arc::clone(&node.iam),
-                keyring: Arc::clone(&node.keyring),
-                replicator: Arc::clone(&node.replicator),
-                encryption: config.keys.default_encryption.clone(),
-                region: config.region.clone(),
-                domains: Domains::new(config.domains.iter().map(String::as_str)),
-                body_idle_timeout: config.limits.idle_timeout,
-                quotas: Arc::clone(&quotas),
-                notifier: Arc::clone(&node.sources.notifier),
-                subscribe: Box::new(move |it| events.subscribe(StreamRequest::Listen(it))),
-            }),
+            s3_api::S3HandlerConfig {
+                subscribe: Box::new(move |filter| events.subscribe(&StreamRequest::Listen(filter))),
+                ..s3_handler_config(&node, config)
+            },
             Arc::clone(&metrics),
             slots,
             &config.limits,

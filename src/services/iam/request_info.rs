@@ -57,6 +57,12 @@ impl RequestInfo {
     }
 }
 
+/// The DER client certificate of a TLS connection, already verified against a trusted client CA.
+///
+/// The listener adds it to the extensions of each request.
+#[derive(Debug, Clone)]
+pub struct ClientCertificate(pub Arc<[u8]>);
+
 /// A request extension that records that LDAP or the identity plugin is checking a credential.
 ///
 /// It lets the server count the attempt even if the client disconnects before the response.

@@ -21,6 +21,7 @@
 
 pub mod codec;
 mod convert;
+pub mod node_control;
 mod service;
 
 #[allow(

@@ -1,12 +1,12 @@
 //! Handlers for bucket quotas.
 
-use admin_types::buckets::{BucketQuota, QuotaUsage};
+use admin_types::buckets::BucketQuota;
 use cluster_state::{BucketSetting, Command, FormatLevel};
 use s3_types::{ErrorCode, S3Error};
 
 use crate::context::AdminContext;
 use crate::request::from_json;
-use crate::response::{AdminResponse, empty_response, json_response};
+use crate::response::{AdminResponse, empty_response};
 
 /// Parses a quota, and rejects the kinds that are not supported.
 pub(crate) fn parse(document: &[u8]) -> Result<BucketQuota, S3Error> {
@@ -31,24 +31,6 @@ pub(crate) fn to_command(name: String, quota: &BucketQuota, level: FormatLevel) 
     }
     let setting = BucketSetting::Quota { bytes, objects };
     Command::SetBucketSetting { name, setting }
-}
-
-/// Returns a quota. Its usage is optional, because the cost grows with the number of buckets.
-pub(crate) async fn info(
-    name: &str,
-    with_usage: bool,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let bucket = ctx.state.buckets.get(name).ok_or(ErrorCode::NoSuchBucket)?;
-    let mut quota = BucketQuota::new(bucket.quota);
-    quota.objects = Some(bucket.object_quota.unwrap_or(0));
-    if with_usage && let Some(snapshot) = ctx.deployment.usage().await {
-        quota.used = snapshot.buckets.get(&bucket.id()).map(|usage| QuotaUsage {
-            size: usage.charged.bytes,
-            objects: usage.charged.objects,
-        });
-    }
-    json_response(&quota)
 }
 
 pub(crate) async fn set(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {

@@ -99,7 +99,7 @@ impl ReplicationOp {
         let name = self.bucket.as_str();
         let bucket = ctx.state.buckets.get(name).ok_or(ErrorCode::NoSuchBucket)?;
         let replication = bucket.replication.clone().unwrap_or_default();
-        let replicator = ctx.deployment.replicator();
+        let replicator = &ctx.replicator;
         match self.kind {
             Kind::ListTargets => list(name, &replication, ctx),
             Kind::AddTarget => set(name, bucket, &replication, None, ctx).await,
@@ -168,7 +168,7 @@ fn list(
     replication: &Replication,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let reports = ctx.deployment.replicator().report(Some(name)).targets;
+    let reports = ctx.replicator.report(Some(name)).targets;
     let describe = |RemoteTarget {
                         arn,
                         config,
@@ -248,11 +248,7 @@ async fn set(
     let needs_check = |names: &BTreeSet<String>| names.contains("creds") || names.contains("path");
     let mut identity = String::new();
     if updated.is_none_or(needs_check) {
-        let checked = ctx
-            .deployment
-            .replicator()
-            .check_target(bucket, &config)
-            .await?;
+        let checked = ctx.replicator.check_target(bucket, &config).await?;
         config.is_plain_s3 = checked.is_plain_s3;
         identity = checked.identity;
     }

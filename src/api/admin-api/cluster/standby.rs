@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use admin_types::replication::TargetCredentials;
-use admin_types::standby::{
-    AddStandbyRequest, FollowRequest, ProgressReceipt, SiteProgress, SiteStatus,
-};
+use admin_types::standby::{AddStandbyRequest, FollowRequest, ProgressReceipt, SiteProgress};
 use auth::Action;
 use cluster_state::{Command, Credential, PrimarySite, SiteChange, StandbySite, State};
 use http::Method;
@@ -15,9 +13,6 @@ use crate::buckets::remote_targets::parse_server;
 use crate::context::AdminContext;
 use crate::request::{invalid_argument, parse_bucket};
 use crate::response::{AdminResponse, json_response};
-
-/// The lag from which `admin info` warns, in seconds.
-const LAG_WARNING_SECS: u64 = 900;
 
 /// A request below `standby/`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +71,7 @@ impl StandbyOp {
         if let Some(change) = change {
             ctx.propose(Command::Sites(change)).await?;
         }
-        json_response(&ctx.deployment.replicator().site_status().await)
+        json_response(&ctx.replicator.site_status().await)
     }
 }
 
@@ -90,7 +85,7 @@ async fn new_standby(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
     let config = parse_server(&request.target)?;
     Ok(SiteChange::SetStandby(Box::new(StandbySite {
         id: getrandom::u64().map_err(|_| ErrorCode::InternalError)?,
-        deployment: ctx.deployment.replicator().check_standby(&config).await?,
+        deployment: ctx.replicator.check_standby(&config).await?,
         config,
         since_ms: ctx.now.as_millis(),
         was_equal: request.is_equal,
@@ -196,24 +191,4 @@ async fn record_progress(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         complete_ms: stored,
         root_user: ctx.root_access_key().to_owned(),
     })
-}
-
-/// Returns the lines for `admin info`.
-pub(crate) fn warnings(status: &SiteStatus) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if let Some(primary) = &status.primary {
-        warnings.push(format!(
-            "This site is a read-only standby of {}.",
-            primary.url
-        ));
-    }
-    let mut sites = status.primary.iter().chain(&status.standby);
-    if sites.any(|it| {
-        it.lag_seconds(status.now_ms) > LAG_WARNING_SECS
-            || !it.progress.exceptions.is_empty()
-            || !it.progress.error.is_empty()
-    }) {
-        warnings.push("The standby site is not current. Run `sarsen standby status`.".to_owned());
-    }
-    warnings
 }

@@ -1,6 +1,6 @@
-//! Rate limits, and the busiest users and buckets.
+//! The rate limits of users and buckets.
 
-use admin_types::tenants::{ActivityReport, RateLimit, RateLimits, Scope};
+use admin_types::tenants::{RateLimit, RateLimits, Scope};
 use auth::{Action, normalize_name};
 use cluster_state::{Command, ROOT_PRINCIPAL};
 use http::Method;
@@ -10,8 +10,6 @@ use crate::context::AdminContext;
 use crate::request::invalid_argument;
 use crate::response::{AdminResponse, empty_response, json_response};
 
-/// How many users or buckets a report lists.
-const REPORT_LEN_MAX: usize = 100;
 /// How many users, and how many buckets, can have a limit of their own.
 const ENTRIES_MAX: usize = 10_000;
 /// The maximum length of a federated user's name, in bytes.
@@ -19,14 +17,13 @@ const NAME_LEN_MAX: usize = 1024;
 /// The lowest bandwidth limit in bytes per second. Below it, clients would time out.
 const BANDWIDTH_MIN: u64 = 64 << 10;
 
-/// An operation on rate limits or their use.
+/// An operation on rate limits.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum TenantOp {
     ListLimits,
     /// The body is a [`RateLimit`].
     SetLimit(Scope, String),
     RemoveLimit(Scope, String),
-    Top(Scope),
 }
 
 impl TenantOp {
@@ -45,15 +42,13 @@ impl TenantOp {
             ("GET", "rate-limits") => Self::ListLimits,
             ("PUT", "rate-limits") => with_subject(Self::SetLimit)?,
             ("DELETE", "rate-limits") => with_subject(Self::RemoveLimit)?,
-            ("GET", "top/users") => Self::Top(Scope::User),
-            ("GET", "top/buckets") => Self::Top(Scope::Bucket),
             _ => return Ok(None),
         }))
     }
 
     pub(crate) fn required_actions(&self) -> &'static [Action] {
         match self {
-            Self::ListLimits | Self::Top(_) => &[Action::ServerInfo, Action::ConfigUpdate],
+            Self::ListLimits => &[Action::ServerInfo, Action::ConfigUpdate],
             Self::SetLimit(..) | Self::RemoveLimit(..) => &[Action::ConfigUpdate],
         }
     }
@@ -61,7 +56,6 @@ impl TenantOp {
     pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         let command = match self {
             Self::ListLimits => return json_response(&ctx.state.rate_limits),
-            Self::Top(scope) => return json_response(&top(scope, ctx).await),
             Self::SetLimit(scope, name) => {
                 let name = resolve_name(scope, name, ctx)?;
                 let limit = Some(parse_limit(ctx)?);
@@ -133,16 +127,4 @@ fn resolve_name(scope: Scope, name: String, ctx: &AdminContext) -> Result<String
     is_federated
         .then_some(name)
         .ok_or(ErrorCode::XMinioAdminNoSuchUser.into())
-}
-
-async fn top(scope: Scope, ctx: &AdminContext) -> ActivityReport {
-    let mut report = ActivityReport::default();
-    for (address, entries) in ctx.deployment.activity(scope).await {
-        match entries {
-            Ok(entries) => report.entries.extend(entries),
-            Err(_) => report.unreachable_nodes.push(address),
-        }
-    }
-    report.entries = admission::busiest(report.entries, REPORT_LEN_MAX);
-    report
 }

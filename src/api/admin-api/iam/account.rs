@@ -1,22 +1,30 @@
 //! Account info: the caller's effective policy and accessible buckets.
 
+use std::collections::BTreeMap;
+
 use admin_types::buckets::BucketQuota;
 use admin_types::iam::{AccountBucket, AccountInfo, BucketAccess, BucketDetails};
+use admin_types::info::ErasureLayout;
 use auth::{Action, Owner, Resource, built_in};
 use cluster_state::{Bucket, Identities, Versioning};
 use s3_types::{ErrorCode, S3Error};
 use serde_json::{Value, json};
-use types::{BucketName, ObjectKey};
+use types::{BucketId, BucketName, BucketUsage, ObjectKey};
 
-use crate::cluster::info::backend;
 use crate::context::AdminContext;
-use crate::deployment::UsageSnapshot;
 use crate::iam::policies::{policy_json, policy_text};
-use crate::response::{AdminResponse, format_time, json_response};
+use crate::response::format_time;
 
 /// Returns the buckets that the caller can read or write, and the caller's policy.
-pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let usage = ctx.deployment.usage().await;
+///
+/// # Errors
+///
+/// Fails if evaluating the policies exceeds the request's budget.
+pub async fn describe_account(
+    usage: &BTreeMap<BucketId, BucketUsage>,
+    server: ErasureLayout,
+    ctx: &AdminContext,
+) -> Result<AccountInfo, S3Error> {
     let wildcard = ObjectKey::parse("*").map_err(|_| ErrorCode::InternalError)?;
     let describe = |name: &str, bucket: &Bucket| {
         let is_allowed = |action, resource| {
@@ -30,8 +38,14 @@ pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         let read = is_allowed(Action::ListBucket, Resource::Bucket(name.clone()))
             || is_allowed(Action::GetObject, object());
         let write = is_allowed(Action::PutObject, object());
-        (read || write)
-            .then(|| account_bucket(&name, bucket, usage.as_ref(), BucketAccess { read, write }))
+        (read || write).then(|| {
+            account_bucket(
+                &name,
+                bucket,
+                usage.get(&bucket.id()),
+                BucketAccess { read, write },
+            )
+        })
     };
     let mut buckets = Vec::new();
     for (name, bucket) in &ctx.state.buckets {
@@ -40,10 +54,9 @@ pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
             .decide_listed(bucket, || describe(name, bucket));
         buckets.extend(entry.await?);
     }
-    let (nodes, pools) = (ctx.deployment.nodes(), ctx.deployment.pools());
-    json_response(&AccountInfo {
+    Ok(AccountInfo {
         account_name: ctx.access_key().to_owned(),
-        server: backend(&nodes, &pools),
+        server,
         policy: effective_policy(ctx),
         buckets,
     })
@@ -52,10 +65,9 @@ pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
 fn account_bucket(
     name: &BucketName,
     bucket: &Bucket,
-    usage: Option<&UsageSnapshot>,
+    usage: Option<&BucketUsage>,
     access: BucketAccess,
 ) -> AccountBucket {
-    let usage = usage.and_then(|usage| usage.buckets.get(&bucket.id()));
     AccountBucket {
         name: name.as_str().to_owned(),
         created: format_time(bucket.created_ms),

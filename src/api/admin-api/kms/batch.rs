@@ -109,7 +109,7 @@ impl JobOp {
 
 /// Returns the progress of the named job, or of all jobs if the name is empty, for the metrics
 /// stream.
-pub(crate) fn metrics(state: &State, job_id: &str) -> BTreeMap<String, JobMetric> {
+pub fn batch_job_metrics(state: &State, job_id: &str) -> BTreeMap<String, JobMetric> {
     let jobs = state
         .keys
         .jobs

@@ -152,7 +152,7 @@ impl KmsOp {
 }
 
 /// Returns the last known KMS status for server info, without contacting the key server.
-pub(crate) fn cached_status(keyring: &Keyring) -> KeySourceStatus {
+pub fn cached_kms_status(keyring: &Keyring) -> KeySourceStatus {
     let (source, last_error) = (keyring.source(), keyring.health().last_error);
     let advice = "Keys are protected by the cluster secret, which can be recovered from half of a node's \
          drives unless SARSEN_STATE_DIR or SARSEN_CLUSTER_SECRET is set. A key server is safer.";

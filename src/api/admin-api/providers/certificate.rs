@@ -1,22 +1,15 @@
 //! Authentication by TLS client certificate. The certificate's common name selects the policy.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use auth::Owner;
-use rustls::pki_types::CertificateDer;
+use iam::ClientCertificate;
 use s3_types::{ErrorCode, S3Error};
 use types::Timestamp;
 use x509_parser::parse_x509_certificate;
 
 /// Prefix of the names of users authenticated by certificate.
 pub(crate) const PROVIDER_NAME: &str = "tls";
-
-/// The client certificate of a TLS connection, already verified against a trusted client CA.
-///
-/// The listener adds it to the extensions of each request.
-#[derive(Debug, Clone)]
-pub struct ClientCertificate(pub Arc<CertificateDer<'static>>);
 
 /// Returns the federated user that a certificate identifies, and the certificate's expiry.
 pub(crate) fn authenticate(
@@ -65,7 +58,7 @@ mod tests {
         }
         params.not_after = date_time_ymd(last_year, 1, 1);
         let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
-        ClientCertificate(Arc::new(certificate.der().clone()))
+        ClientCertificate(certificate.der().to_vec().into())
     }
 
     #[test]
@@ -86,7 +79,7 @@ mod tests {
             Some(client_cert(None, 2030)),
             Some(client_cert(Some(""), 2030)),
             Some(client_cert(Some("readonly"), 2027)),
-            Some(ClientCertificate(Arc::new(vec![48, 1].into()))),
+            Some(ClientCertificate([48, 1].into())),
         ] {
             assert_eq!(login(other), denied);
         }

@@ -21,7 +21,7 @@ use crate::response::AdminResponse;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Streams lines, with keep-alive spaces, until the channel closes or the client disconnects.
-pub(crate) fn stream_lines(
+pub fn stream_lines(
     connection: &Connection,
     lines: impl FnOnce() -> mpsc::Receiver<Bytes>,
 ) -> Result<AdminResponse, S3Error> {
@@ -32,7 +32,7 @@ pub(crate) fn stream_lines(
 }
 
 /// Streams a slowly produced body unchanged, without keep-alive spaces.
-pub(crate) fn stream_raw(
+pub fn stream_raw(
     connection: &Connection,
     parts: impl FnOnce() -> mpsc::Receiver<Bytes>,
 ) -> Result<AdminResponse, S3Error> {

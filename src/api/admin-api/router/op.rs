@@ -10,10 +10,6 @@ use s3_types::{ErrorCode, Query, S3Error};
 use types::BucketName;
 
 use crate::buckets::remote_targets::ReplicationOp;
-use crate::cluster::damage::DamageRequest;
-use crate::cluster::fault_map::FaultMapRequest;
-use crate::cluster::heal::HealOp;
-use crate::cluster::history::HistoryRequest;
 use crate::cluster::standby::StandbyOp;
 use crate::cluster::tenants::TenantOp;
 use crate::iam::access::AccessOp;
@@ -24,6 +20,8 @@ use crate::iam::{
 };
 use crate::kms::batch::JobOp;
 use crate::kms::master_keys::KmsOp;
+use crate::node_op::NodeOp;
+use crate::node_op::heal::HealOp;
 use crate::request::{parse_bucket, split_names};
 use crate::router::cluster_op::ClusterOp;
 
@@ -65,11 +63,6 @@ pub(crate) enum Op {
     AccessKeyInfo(String),
     /// Only root may do this, regardless of policies.
     RotateRoot,
-    /// Only root may do this.
-    RotateNodeCa {
-        revoke_sessions: bool,
-    },
-    NodeCaStatus,
     /// Lists the access keys of several users, grouped by user.
     ListKeysBulk(Realm, UserFilter, KeyTypes),
     /// Lists the access keys of the users of one OIDC provider, or of all providers.
@@ -81,12 +74,12 @@ pub(crate) enum Op {
     Replication(ReplicationOp),
     Standby(StandbyOp),
     Tenants(TenantOp),
-    FaultMap(FaultMapRequest),
-    MetricsHistory(HistoryRequest),
     MasterKeys(KmsOp),
     Jobs(JobOp),
     /// An operation on the deployment as a whole.
     Cluster(ClusterOp),
+    /// An operation that the running node executes.
+    Node(NodeOp),
 }
 
 /// The permission that an operation requires.
@@ -191,19 +184,8 @@ impl Op {
         path: &str,
         query: &Query,
     ) -> Result<Option<Self>, S3Error> {
-        match (method.as_str(), path) {
-            ("GET", "fault-tolerance") => {
-                return Ok(Some(Self::FaultMap(FaultMapRequest::parse(query)?)));
-            }
-            ("GET", "metrics-history") => {
-                return Ok(Some(Self::MetricsHistory(HistoryRequest::parse(query)?)));
-            }
-            ("POST", "node-ca/rotate") => {
-                let revoke_sessions = query.value("revokeSessions") == Some("true");
-                return Ok(Some(Self::RotateNodeCa { revoke_sessions }));
-            }
-            ("GET", "node-ca/status") => return Ok(Some(Self::NodeCaStatus)),
-            _ => {}
+        if let Some(op) = NodeOp::parse(method, path, query)? {
+            return Ok(Some(Self::Node(op)));
         }
         if let Some(op) = ReplicationOp::parse(method, path, query)? {
             return Ok(Some(Self::Replication(op)));
@@ -211,7 +193,6 @@ impl Op {
         let keys = KmsOp::parse(method, path, query).map(Self::MasterKeys);
         let jobs = JobOp::parse(method, path, query).map(Self::Jobs);
         Ok(ClusterOp::parse(method, path, query)?
-            .or(DamageRequest::parse(method, path, query)?.map(ClusterOp::Damage))
             .map(Self::Cluster)
             .or(keys)
             .or(StandbyOp::parse(method, path).map(Self::Standby))
@@ -283,6 +264,7 @@ impl Op {
             Self::MasterKeys(op) => op.resource(keyring),
             Self::Replication(op) => Resource::Bucket(op.bucket.clone()),
             Self::Cluster(task) => task.bucket().map_or(Resource::Service, Resource::Bucket),
+            Self::Node(op) => op.bucket().map_or(Resource::Service, Resource::Bucket),
             _ => Resource::Service,
         }
     }
@@ -291,8 +273,6 @@ impl Op {
     pub(crate) fn required_access(&self, state: &State, account: &str) -> RequiredAccess {
         let any_of: &[Action] = match self {
             Self::AddUser(_) | Self::RotateRoot => &[Action::CreateUser],
-            Self::RotateNodeCa { .. } => &[Action::ConfigUpdate],
-            Self::NodeCaStatus => &[Action::ServerInfo],
             Self::RemoveUser(_) => &[Action::DeleteUser],
             Self::ListUsers(_) => &[Action::ListUsers],
             Self::UserInfo(_) => &[Action::GetUser],
@@ -336,15 +316,16 @@ impl Op {
             Self::Replication(op) => op.required_actions(),
             Self::Standby(op) => op.required_actions(),
             Self::Tenants(op) => op.required_actions(),
-            Self::FaultMap(_) => &[Action::ServerInfo],
-            Self::MetricsHistory(_) => &[Action::ServerInfo, Action::Prometheus],
             Self::MasterKeys(op) => op.actions,
             Self::Jobs(op) => op.required_actions(),
-            Self::Cluster(task) => return task.required_access(),
+            Self::Cluster(op) => op.required_actions(),
+            Self::Node(op) => op.required_actions(),
         };
         RequiredAccess {
             any_of,
-            is_self_service: self.needs_no_permission() || self.is_self_service(state, account),
+            is_self_service: self.needs_no_permission()
+                || *self == Self::Node(NodeOp::AccountInfo)
+                || self.is_self_service(state, account),
         }
     }
 
@@ -353,10 +334,19 @@ impl Op {
         matches!(
             self,
             Self::Access(_)
-                | Self::Cluster(ClusterOp::BackgroundHealStatus)
-                | Self::Cluster(ClusterOp::DryRunLifecycle(..))
-                | Self::Cluster(ClusterOp::Heal(HealOp::Status(_)))
+                | Self::Node(NodeOp::BackgroundHealStatus)
+                | Self::Node(NodeOp::DryRunLifecycle(..))
+                | Self::Node(NodeOp::Heal(HealOp::Status(_)))
         ) || matches!(self, Self::Replication(op) if op.is_read_only_post())
+    }
+
+    /// Returns whether the operation has several steps, which a disconnect must not interrupt.
+    pub(crate) fn outlives_client(&self) -> bool {
+        matches!(
+            self,
+            Self::Cluster(ClusterOp::ImportIam(_) | ClusterOp::ImportBuckets(_))
+                | Self::Node(NodeOp::Service(..) | NodeOp::Update(_))
+        )
     }
 
     /// Returns whether every authenticated caller may send the request, whatever policies deny.

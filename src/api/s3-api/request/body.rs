@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use admission::Connection;
+use admission::{BucketRequest, Connection, SlowClientDetector};
 use auth::{ChunkSigner, PayloadHash, VerifiedSignature};
 use bytes::Bytes;
 use http::HeaderMap;
@@ -20,9 +20,7 @@ use store::{INLINE_MAX, ObjectMetadata};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
-use crate::bucket_stats::BucketRequest;
 use crate::metadata::to_stored_checksum;
-use crate::request::slow_client::SlowClientDetector;
 
 /// Maximum size of an XML or JSON body. Enough for `DeleteObjects` with 1,000 keys of 1 KiB.
 const DOCUMENT_MAX: usize = 4 << 20;

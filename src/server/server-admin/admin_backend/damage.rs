@@ -1,85 +1,164 @@
-//! Connects the admin API's damage routes to the store.
+//! Lists, reverts and deletes lost and undecidable object versions.
 
-use std::sync::Arc;
-
-use admin_api::{AdminFuture, DamageControl, DamagedVersion};
-use server_node::cluster::ServingStatus;
-use store::{DamageKind, HealDepth, Resolution};
-use types::{BucketId, ObjectKey, RecordHeader};
+use admin_api::response::{AdminResponse, format_time, json_response};
+use admin_api::{AdminContext, DamageFilter, DamageOp, DamageTarget, invalid_argument};
+use admin_types::damage::{DamageEntry, DamageList, VersionSummary};
+use s3_types::{ErrorCode, S3Error};
+use store::{DamageKind, DamagedVersion, HealDepth, Resolution};
+use types::{BucketId, ObjectKey, RecordHeader, RecordKind};
 
 use super::ClusterAdmin;
 
-impl DamageControl for ClusterAdmin {
-    fn damaged_count(&self) -> u64 {
-        let mut peers = self.node_reports();
-        peers.retain(|node, (is_alive, _)| *is_alive && *node != self.node.topology.node_id);
-        let all = peers
-            .values()
-            .map(|(_, status)| status.heal)
-            .chain([self.node.heal_status()]);
-        all.flat_map(|heal| [heal.lost, heal.undecidable])
-            .fold(0, u64::saturating_add)
-    }
-
-    fn unhealed_keys(
-        &self,
-        bucket: BucketId,
-        after: String,
-    ) -> AdminFuture<Result<Vec<(BucketId, ObjectKey)>, String>> {
-        let store = Arc::clone(&self.node.store);
-        Box::pin(async move {
-            store
-                .healer()
-                .unhealed_keys(bucket, &after)
-                .await
-                .map_err(describe)
-        })
-    }
-
-    fn damaged_versions(
-        &self,
-        bucket: BucketId,
-        key: ObjectKey,
-    ) -> AdminFuture<Result<Vec<DamagedVersion>, String>> {
-        let store = Arc::clone(&self.node.store);
-        Box::pin(async move {
-            let found = store
-                .healer()
-                .damaged_versions(bucket, &key, HealDepth::Shards)
-                .await;
-            let convert = |version: store::DamagedVersion| DamagedVersion {
-                header: version.header,
-                is_undecidable: version.kind == DamageKind::Undecidable,
-                previous: version.previous,
-            };
-            Ok(found.map_err(describe)?.into_iter().map(convert).collect())
-        })
-    }
-
-    fn resolve_damage(
-        &self,
-        bucket: BucketId,
-        key: ObjectKey,
-        damaged: RecordHeader,
-        revert_to: Option<RecordHeader>,
-    ) -> AdminFuture<Result<(), String>> {
-        let store = Arc::clone(&self.node.store);
-        let resolution = Resolution {
-            damaged,
-            revert_to,
-            now: self.node.cluster_state.now(),
-        };
-        Box::pin(async move {
-            store
-                .healer()
-                .resolve_damage(bucket, &key, resolution)
-                .await
-                .map_err(describe)
-        })
+pub(super) async fn handle(
+    op: DamageOp,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    match op {
+        DamageOp::List(request) => list(request, admin, ctx).await,
+        DamageOp::Revert(target) => resolve(target, true, admin, ctx).await,
+        DamageOp::Delete(target) => resolve(target, false, admin, ctx).await,
     }
 }
 
-fn describe(error: store::Error) -> String {
+async fn list(
+    request: DamageFilter,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let only = request
+        .bucket
+        .map(|name| bucket_id(&name, ctx))
+        .transpose()?;
+    let start = (only.unwrap_or(BucketId::from_u64(0)), String::new());
+    let (bucket, after) = request.marker.unwrap_or(start);
+    let healer = admin.node.store.healer();
+    let mut keys = healer
+        .unhealed_keys(bucket, &after)
+        .await
+        .map_err(unavailable)?;
+    keys.retain(|(bucket, _)| only.is_none_or(|only| only == *bucket));
+    let next_marker = keys
+        .last()
+        .map(|(bucket, key)| format!("{}/{}", bucket.as_u64(), key.as_str()));
+    keys.retain(|(_, key)| key.as_str().starts_with(&request.prefix));
+    let mut versions = Vec::new();
+    for (id, key) in keys {
+        let Some((bucket, _)) = ctx.state.buckets.by_id(id) else {
+            continue;
+        };
+        match healer.damaged_versions(id, &key, HealDepth::Shards).await {
+            Ok(found) => {
+                versions.extend(found.iter().map(|damaged| describe(bucket, &key, damaged)))
+            }
+            Err(error) => versions.push(DamageEntry {
+                bucket: bucket.to_string(),
+                key: key.as_str().to_owned(),
+                state: "unknown".to_owned(),
+                error: Some(describe_error(error)),
+                ..DamageEntry::default()
+            }),
+        }
+    }
+    json_response(&DamageList {
+        versions,
+        next_marker,
+    })
+}
+
+async fn resolve(
+    target: DamageTarget,
+    revert: bool,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let bucket = bucket_id(&target.bucket, ctx)?;
+    let key = &target.key;
+    let healer = admin.node.store.healer();
+    let mut found = healer
+        .damaged_versions(bucket, key, HealDepth::Shards)
+        .await
+        .map_err(unavailable)?;
+    found.retain(|damaged| {
+        target
+            .version
+            .is_none_or(|version| version == damaged.header.version)
+    });
+    let damaged = match found[..] {
+        [damaged] => damaged,
+        [] => return Err(invalid_argument("No lost or undecidable version matches.")),
+        _ => {
+            return Err(invalid_argument(
+                "Several versions are damaged. Specify a version ID.",
+            ));
+        }
+    };
+    if damaged.kind == DamageKind::Undecidable && !target.force {
+        return Err(invalid_argument(
+            "Offline drives may still restore this version. Bring them back or replace them, \
+             or use --force to discard it.",
+        ));
+    }
+    if revert && damaged.previous.is_none() {
+        return Err(invalid_argument(
+            "There is no readable previous version. Upload the object again, or delete it.",
+        ));
+    }
+    let resolution = Resolution {
+        damaged: damaged.header,
+        revert_to: damaged.previous.filter(|_| revert),
+        now: admin.node.cluster_state.now(),
+    };
+    healer
+        .resolve_damage(bucket, key, resolution)
+        .await
+        .map_err(unavailable)?;
+    tracing::warn!(
+        object = format!("{}/{}", target.bucket, key.as_str()),
+        version = %damaged.header.version,
+        action = if revert { "revert" } else { "delete" },
+        access_key = ctx.access_key(),
+        "discarded a damaged version"
+    );
+    json_response(&describe(&target.bucket, key, &damaged))
+}
+
+fn describe(bucket: &str, key: &ObjectKey, version: &DamagedVersion) -> DamageEntry {
+    let summarize = |header: RecordHeader| VersionSummary {
+        version_id: header.version.to_string(),
+        size: header.size,
+        last_modified: format_time(header.modified.as_millis()),
+        is_delete_marker: header.kind == RecordKind::DeleteMarker,
+    };
+    let state = if version.kind == DamageKind::Undecidable {
+        "undecidable"
+    } else {
+        "lost"
+    };
+    DamageEntry {
+        bucket: bucket.to_owned(),
+        key: key.as_str().to_owned(),
+        state: state.to_owned(),
+        error: None,
+        version: Some(summarize(version.header)),
+        previous: Some(version.previous.map(summarize)),
+    }
+}
+
+fn bucket_id(name: &str, ctx: &AdminContext) -> Result<BucketId, S3Error> {
+    Ok(ctx
+        .state
+        .buckets
+        .get(name)
+        .ok_or(ErrorCode::NoSuchBucket)?
+        .id())
+}
+
+fn unavailable(error: store::Error) -> S3Error {
+    S3Error::new(ErrorCode::ServiceUnavailable, describe_error(error))
+}
+
+fn describe_error(error: store::Error) -> String {
     match error {
         store::Error::PreconditionFailed => "The version changed during the request. Retry.".into(),
         error => error.to_string(),

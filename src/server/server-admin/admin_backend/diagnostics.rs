@@ -1,209 +1,221 @@
-//! Admin diagnostics: traces, speed tests, host metrics, profiles, sessions and record inspection.
+//! Traces, logs, speed tests, profiles and record inspection.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_api::archive::{Files, pack};
+use admin_api::response::streaming::{stream_lines, stream_raw};
+use admin_api::response::{AdminResponse, empty_response, json_response, raw_json_response};
 use admin_api::{
-    AdminFuture, Availability, Diagnostics, HostMetrics, HostMetricsByNode, Profile,
-    ProfileRequest, RecordsByDrive, SpeedTestRequest, StreamRequest,
+    AdminContext, DiagnosticOp, InspectTarget, SpeedTestRequest, StreamRequest, TraceKind,
 };
-use auth::Session;
+use auth::{Action, encrypt_with_one_time_key};
 use bytes::Bytes;
-use drive::{NEARLY_FULL_PERCENT, used_percent};
 use futures_util::future::join_all;
-use membership::NodeDriveStatus;
+use http::HeaderValue;
+use http::header::CONTENT_TYPE;
+use proto::node_control::ProfileRequest;
 use proto::{Convert, admin as pb};
-use server_node::fault_tolerance;
-use server_node::local_node::{LocalNode, all_drives};
-use server_node::streaming::stream_events;
-use server_telemetry::router::MonitoredNode;
+use s3_types::{ErrorCode, Query, S3Error};
+use serde_json::json;
+use server_host::profile::Profile;
 use store::DriveInspection;
 use tokio::sync::mpsc;
-use types::{BucketId, NodeId, ObjectKey};
+use types::ObjectKey;
+use zeroize::Zeroizing;
 
-use crate::admin_backend::ClusterAdmin;
-use crate::node_admin::from_document;
+use super::{ByNode, ClusterAdmin, health_info, metrics};
 use crate::speedtest::{SpeedTestRunner, error_line};
 
 /// Time allowed for a response beyond the profiling duration.
 const PROFILE_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
+/// First byte of an inspection. It announces the key, followed by the ciphertext.
+const FORMAT_INLINE_KEY: u8 = 1;
 
-impl ClusterAdmin {
-    /// Returns a warning if the drive is full or nearly full.
-    fn space_warning(&self, drive: &NodeDriveStatus) -> Option<String> {
-        let usage = match used_percent(drive.total, drive.free) {
-            _ if drive.state == "full" => "full".to_owned(),
-            percent @ NEARLY_FULL_PERCENT.. => format!("{percent}% full"),
-            _ => return None,
-        };
-        let mut sets = self.node.topology.sets.iter();
-        let set = sets.find(|set| set.id == (drive.pool, drive.set))?;
-        let handle = set.drives.get(usize::from(drive.index))?;
-        let (node, path) = (self.address(handle.node()), handle.path().display());
-        Some(format!("drive {node}{path} is {usage}"))
+pub(super) async fn handle(
+    op: DiagnosticOp,
+    admin: &Arc<ClusterAdmin>,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    match op {
+        DiagnosticOp::Subscribe(kind) => subscribe(kind, admin, ctx),
+        DiagnosticOp::Metrics(options) => metrics::stream(options, admin, ctx),
+        DiagnosticOp::HealthInfo(names) => health_info::report(names, admin, ctx).await,
+        DiagnosticOp::SpeedTest(kind) => {
+            stream_lines(&ctx.connection, || start_speed_test(kind, admin))
+        }
+        DiagnosticOp::Profile(ProfileRequest::Start) => start_profiling(admin, ctx).await,
+        DiagnosticOp::Profile(request) => download_profiles(request, admin, ctx),
+        DiagnosticOp::DevNull => Ok(empty_response()),
+        // MinIO reports the time spent waiting for a lock. Sarsen takes none.
+        DiagnosticOp::DevNullExtraTime => json_response(&json!({ "dur": 0 })),
+        DiagnosticOp::Inspect(target) => inspect(target, admin, ctx).await,
     }
 }
 
-impl Diagnostics for ClusterAdmin {
-    fn availability(&self) -> Availability {
-        let node = &self.node;
-        let blocker = node.health().write_blocker();
-        let prefix = Availability::WRITE_WARNING_PREFIX;
-        let mut warnings = Vec::from_iter(blocker.map(|reason| format!("{prefix}{reason}")));
-        warnings.extend(node.node_warnings());
-        warnings.extend(fault_tolerance::redundancy_warnings(node));
-        warnings.extend(fault_tolerance::layout_warning(node).map(str::to_owned));
-        let drives = all_drives(&node.topology, node.admin_client.as_ref());
-        warnings.extend(drives.iter().filter_map(|drive| self.space_warning(drive)));
-        warnings.extend(self.updater.warnings());
-        Availability {
-            tolerance: fault_tolerance::remaining(node),
-            warnings,
-        }
+/// Streams trace events or logs until the client disconnects.
+fn subscribe(
+    mut request: StreamRequest,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    // Bootstrap traces expose most of the log, so they need the permission to read logs.
+    if let StreamRequest::Trace { kinds, .. } = &mut request
+        && let Err(denied) = ctx.authorize(Action::ConsoleLog)
+        && kinds.remove(&TraceKind::Bootstrap)
+        && kinds.is_empty()
+    {
+        return Err(denied);
     }
+    stream_lines(&ctx.connection, || admin.subscribe(&request))
+}
 
-    fn subscribe(&self, filter: StreamRequest) -> mpsc::Receiver<Bytes> {
-        let (node, nodes) = (&self.node, self.addresses());
-        let admin_client = self.node.admin_client.as_ref();
-        stream_events(&filter, &node.sources, admin_client, &nodes, &node.draining)
+/// Starts a speed test, and returns its results as JSON lines.
+fn start_speed_test(kind: SpeedTestRequest, admin: &ClusterAdmin) -> mpsc::Receiver<Bytes> {
+    let (sender, receiver) = mpsc::channel(1);
+    let Ok(guard) = Arc::clone(&admin.speed_test_lock).try_lock_owned() else {
+        let busy = error_line("another speed test is running".to_owned());
+        // The new channel has capacity for this line.
+        let _ = sender.try_send(busy);
+        return receiver;
+    };
+    let test = SpeedTestRunner {
+        node: Arc::clone(&admin.node),
+        nodes: admin.addresses(),
+    };
+    // Run to completion even if the client disconnects, so that the test data is removed.
+    tokio::spawn(async move {
+        let _guard = guard;
+        test.run(kind, &sender).await;
+    });
+    receiver
+}
+
+/// Starts profiling on all nodes.
+async fn start_profiling(admin: &ClusterAdmin, _: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let mut nodes = Vec::new();
+    for (node, result) in run_profilers(ProfileRequest::Start, admin).await {
+        nodes.push(json!({ "nodeName": node, "success": result.is_ok(), "error": result.err() }));
     }
+    json_response(&nodes)
+}
 
-    fn speed_test(&self, kind: SpeedTestRequest) -> mpsc::Receiver<Bytes> {
-        let (sender, receiver) = mpsc::channel(1);
-        let Ok(guard) = Arc::clone(&self.speed_test_lock).try_lock_owned() else {
-            let busy = error_line("another speed test is running".to_owned());
-            // The new channel has capacity for this line.
-            let _ = sender.try_send(busy);
-            return receiver;
-        };
-        let test = SpeedTestRunner {
-            node: Arc::clone(&self.node),
-            nodes: self.addresses(),
-        };
-        // Run to completion even if the client disconnects, so that the test data is removed.
-        tokio::spawn(async move {
-            let _guard = guard;
-            test.run(kind, &sender).await;
-        });
-        receiver
-    }
-
-    fn host_metrics(&self) -> AdminFuture<HostMetricsByNode> {
-        let (node, admin_client) = (Arc::clone(&self.node), self.node.admin_client.clone());
-        let addresses = self.addresses();
-        Box::pin(async move {
-            let mut results: BTreeMap<NodeId, Result<HostMetrics, String>> = BTreeMap::new();
-            if let Some(admin_client) = admin_client {
-                let peers = admin_client
-                    .broadcast(pb::HostMetricsRequest {})
-                    .await
-                    .into_iter();
-                results
-                    .extend(peers.map(|(node, response)| (node, response.and_then(from_document))));
-            }
-            results.insert(node.topology.node_id, Ok(node.host_metrics().await));
-            let no_response = || Err("node is unreachable".to_owned());
-            let with_address =
-                |(node, address)| (address, results.remove(&node).unwrap_or_else(no_response));
-            addresses.into_iter().map(with_address).collect()
-        })
-    }
-
-    fn profile(
-        &self,
-        mode: ProfileRequest,
-    ) -> AdminFuture<BTreeMap<String, Result<Profile, String>>> {
-        let time = match mode {
-            ProfileRequest::Timed(time) => time,
-            ProfileRequest::Start | ProfileRequest::Stop => Duration::ZERO,
-        };
-        let (node, addresses) = (Arc::clone(&self.node), self.addresses());
-        Box::pin(async move {
-            let results = addresses.into_iter().map(async |(target, address)| {
-                let results = match &node.admin_client {
-                    Some(admin_client) if target != node.topology.node_id => {
-                        let request: pb::ProfileRequest = mode.to_proto();
-                        let response = admin_client
-                            .call_with_timeout(target, request, time + PROFILE_TIMEOUT_MARGIN)
-                            .await;
-                        response.map(|response| response.reports)
-                    }
-                    _ => node.profiler.run(mode).await,
-                };
-                (address, results)
+/// Collects the profiles of all nodes and returns them as a zip archive.
+fn download_profiles(
+    request: ProfileRequest,
+    admin: &Arc<ClusterAdmin>,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let admin = Arc::clone(admin);
+    let mut response =
+        stream_raw(&ctx.connection, || {
+            let (sender, archive) = mpsc::channel(1);
+            tokio::spawn(async move {
+                let mut files = Files::new();
+                for (node, result) in run_profilers(request, &admin).await {
+                    let texts = result
+                        .unwrap_or_else(|reason| [("error".to_owned(), reason + "\n")].into())
+                        .into_iter();
+                    files.extend(texts.map(|(kind, text)| {
+                        (format!("profile-{node}-{kind}.txt"), text.into_bytes())
+                    }));
+                }
+                if let Ok(packed) = pack(files) {
+                    // The client may have disconnected.
+                    let _ = sender.send(packed.into()).await;
+                }
             });
-            join_all(results).await.into_iter().collect()
-        })
-    }
-
-    fn sessions(&self, only: Option<String>) -> AdminFuture<BTreeMap<String, Session>> {
-        let node = Arc::clone(&self.node);
-        Box::pin(async move {
-            let peers = node.admin_client.iter().flat_map(|all| all.live_peers());
-            let mut live: Vec<_> = peers.map(|member| member.node).collect();
-            live.push(node.topology.node_id);
-            let all = live
-                .into_iter()
-                .map(|target| list_sessions(target, only.as_deref(), &node));
-            let all = join_all(all).await;
-            all.into_iter()
-                .flatten()
-                .map(|session| (session.access_key.clone(), session))
-                .collect()
-        })
-    }
-
-    fn inspect(
-        &self,
-        bucket: BucketId,
-        key: ObjectKey,
-    ) -> AdminFuture<Result<RecordsByDrive, String>> {
-        let (node, addresses) = (Arc::clone(&self.node), self.addresses());
-        Box::pin(async move {
-            let found = node.store.inspect(bucket, &key).await;
-            let found = found.map_err(|error| error.to_string())?.into_iter();
-            let with_address = |DriveInspection { drive, records }: DriveInspection| {
-                let handle = node.topology.handle(drive.0, drive.1)?;
-                let address = addresses.get(&handle.node()).map_or("", String::as_str);
-                Some((format!("{address}{}", handle.path().display()), records))
-            };
-            Ok(found.filter_map(with_address).collect())
-        })
-    }
-
-    fn webhooks(&self) -> BTreeMap<String, bool> {
-        self.node.sources.sinks.audit.webhooks()
-    }
-
-    fn wait_for_shutdown(&self) -> AdminFuture<()> {
-        let mut draining = self.node.draining.clone();
-        Box::pin(async move {
-            // An error means that the sender was dropped, so the node is stopping anyway.
-            let _ = draining.wait_for(|draining| *draining).await;
-        })
-    }
+            archive
+        })?;
+    let kind = HeaderValue::from_static("application/zip");
+    response.headers_mut().insert(CONTENT_TYPE, kind);
+    Ok(response)
 }
 
-/// Lists one node's sessions. If a request fails, returns the pages received so far.
-async fn list_sessions(target: NodeId, only: Option<&str>, node: &LocalNode) -> Vec<Session> {
-    let mut all: Vec<Session> = Vec::new();
-    loop {
-        let after = all
-            .last()
-            .map_or_else(String::new, |last| last.access_key.clone());
-        let page = match &node.admin_client {
-            Some(admin_client) if target != node.topology.node_id => {
-                let only = only.map(str::to_owned);
-                let request = pb::SessionsRequest { after, only };
-                let response = admin_client.call(target, request).await;
-                response.and_then(from_document).unwrap_or_default()
-            }
-            _ => node.sessions(&after, only),
-        };
-        if page.is_empty() {
-            return all;
+async fn run_profilers(mode: ProfileRequest, admin: &ClusterAdmin) -> ByNode<Profile> {
+    let time = match mode {
+        ProfileRequest::Timed(time) => time,
+        ProfileRequest::Start | ProfileRequest::Stop => Duration::ZERO,
+    };
+    let node = &admin.node;
+    let results = admin
+        .addresses()
+        .into_iter()
+        .map(async |(target, address)| {
+            let results = match &node.admin_client {
+                Some(admin_client) if target != node.topology.node_id => {
+                    let request: pb::ProfileRequest = mode.to_proto();
+                    let response = admin_client
+                        .call_with_timeout(target, request, time + PROFILE_TIMEOUT_MARGIN)
+                        .await;
+                    response.map(|response| response.reports)
+                }
+                _ => node.profiler.run(mode).await,
+            };
+            (address, results)
+        });
+    join_all(results).await.into_iter().collect()
+}
+
+/// Returns each drive's records of an object, encrypted with a one-time key for passing on to third
+/// parties. If `target` is `None`, the request body names the object.
+///
+/// Clients also send the public key of a discontinued support service there. It is ignored: they
+/// accept a response that includes its own key.
+async fn inspect(
+    target: Option<InspectTarget>,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let target = match target {
+        Some(target) => target,
+        None => {
+            let form =
+                str::from_utf8(&ctx.body).map_err(|_| ErrorCode::XMinioAdminInvalidArgument)?;
+            InspectTarget::parse(&Query::parse(form)?)?
         }
-        all.extend(page);
+    };
+    let records = records_by_drive(&target.bucket, &target.key, admin, ctx).await?;
+    let is_absent = |records: &Result<Vec<String>, _>| records.as_ref().is_ok_and(Vec::is_empty);
+    if records.values().all(is_absent) {
+        return Err(ErrorCode::NoSuchKey.into());
     }
+    let file = |(drive, records): (String, Result<Vec<String>, String>)| {
+        let text = records.map_or_else(|reason| reason + "\n", |records| records.join("\n"));
+        let (drive, key) = (drive.trim_start_matches('/'), target.key.as_str());
+        let name = format!("{drive}/{}/{key}/rows.txt", target.bucket);
+        (name, text.into_bytes())
+    };
+    let archive = pack(records.into_iter().map(file).collect::<Files>())?;
+    let mut key = Zeroizing::new([0; 32]);
+    getrandom::fill(&mut key[..]).map_err(|_| ErrorCode::InternalError)?;
+    let ciphertext = encrypt_with_one_time_key(&key, &archive).ok_or(ErrorCode::InternalError)?;
+    let mut response =
+        raw_json_response([&[FORMAT_INLINE_KEY][..], &key[..], &ciphertext].concat());
+    let content_type = HeaderValue::from_static("application/octet-stream");
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    Ok(response)
+}
+
+/// Returns the records of a key as text, or the error that prevented reading them, by drive name.
+pub(super) async fn records_by_drive(
+    bucket: &str,
+    key: &ObjectKey,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<BTreeMap<String, Result<Vec<String>, String>>, S3Error> {
+    let bucket = ctx
+        .state
+        .buckets
+        .get(bucket)
+        .ok_or(ErrorCode::NoSuchBucket)?;
+    let found = admin.node.store.inspect(bucket.id(), key).await;
+    let found =
+        found.map_err(|error| S3Error::new(ErrorCode::ServiceUnavailable, error.to_string()))?;
+    let with_name = |DriveInspection { drive, records }| {
+        let handle = admin.node.topology.handle(drive.0, drive.1)?;
+        Some((admin.drive_name(handle), records))
+    };
+    Ok(found.into_iter().filter_map(with_name).collect())
 }

@@ -1,63 +1,99 @@
-//! Collects the status of notification targets from all nodes, and checks changes to them.
+//! The status and backlogs of notification targets, and the checks of changes to them.
 
-use std::sync::Arc;
-
-use admin_api::{AdminFuture, EventControl};
-use admin_types::events::{EventStatus, TargetStatus};
+use admin_api::response::{AdminResponse, json_response};
+use admin_api::{AdminContext, BacklogOp, invalid_argument};
+use admin_types::events::{
+    EventList, EventStatus, PurgeResult, RetryResult, TargetStatus, UndeliveredEvent,
+};
 use cluster_state::State;
-use notify::{Notifier, Target, TargetName, find_subscriber};
+use notify::{QueueAction, QueueReport, QueueSelection, Target, TargetName, find_subscriber};
 use proto::admin as pb;
+use s3_types::{ErrorCode, S3Error, iso8601};
 use server_config::Config;
 use server_host::certs::trust::client_config;
-use store::{QueueAction, QueueReport, QueueSelection};
 
 use super::ClusterAdmin;
 use crate::node_admin::from_document;
 
-impl EventControl for ClusterAdmin {
-    fn notifier(&self) -> &Notifier {
-        &self.node.sources.notifier
-    }
-
-    fn local_event_targets(&self) -> AdminFuture<Vec<TargetStatus>> {
-        let node = Arc::clone(&self.node);
-        Box::pin(async move { node.event_targets().await })
-    }
-
-    fn event_status(&self) -> AdminFuture<EventStatus> {
-        let (node, mut unreachable) = (Arc::clone(&self.node), self.addresses());
-        Box::pin(async move {
-            let peers = async {
-                match &node.admin_client {
-                    Some(client) => client.broadcast(pb::EventTargetsRequest {}).await,
-                    None => Vec::new(),
-                }
-            };
-            let (mut targets, peers) = tokio::join!(node.event_targets(), peers);
-            unreachable.remove(&node.topology.node_id);
-            for (peer, response) in peers {
-                if let Ok(reported) = response.and_then(from_document::<Vec<TargetStatus>>) {
-                    unreachable.remove(&peer);
-                    reported.into_iter().for_each(|it| merge(&mut targets, it));
-                }
+/// Returns the status of all targets, or of those that `bucket` may use, summed over the nodes.
+pub(super) async fn status(
+    bucket: Option<String>,
+    admin: &ClusterAdmin,
+    _: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let node = &admin.node;
+    let (mut targets, peers) = tokio::join!(
+        node.event_targets(),
+        admin.broadcast(pb::EventTargetsRequest {})
+    );
+    let mut unreachable = admin.addresses();
+    unreachable.remove(&node.topology.node_id);
+    for (peer, response) in peers {
+        if let Ok(reported) = response.and_then(from_document::<Vec<TargetStatus>>) {
+            unreachable.remove(&peer);
+            for target in reported {
+                merge(&mut targets, target);
             }
-            EventStatus {
-                targets,
-                unreachable_nodes: unreachable.into_values().collect(),
-            }
-        })
+        }
     }
+    if let Some(bucket) = bucket {
+        targets.retain(|target| node.sources.notifier.allows_bucket(&target.arn, &bucket));
+    }
+    json_response(&EventStatus {
+        targets,
+        unreachable_nodes: unreachable.into_values().collect(),
+    })
+}
 
-    fn manage_events(
-        &self,
-        action: QueueAction,
-        selection: QueueSelection,
-    ) -> AdminFuture<Result<QueueReport, String>> {
-        let store = Arc::clone(&self.node.store);
-        Box::pin(async move {
-            let report = store.queue().manage(action, selection).await;
-            report.map_err(|it| it.to_string())
-        })
+/// Lists, retries or discards undelivered events on all nodes.
+pub(super) async fn manage_backlog(
+    op: BacklogOp,
+    admin: &ClusterAdmin,
+    _: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let target = TargetName::parse_arn(&op.arn).ok_or_else(|| {
+        let message =
+            "This is not the ARN of a notification target. `admin event status` lists them.";
+        invalid_argument(message)
+    })?;
+    let selection = QueueSelection {
+        target: target.queue_id(),
+        bucket: op.bucket,
+        only_dead_letters: op.only_dead_letters,
+    };
+    let report = admin.node.store.queue().manage(op.action, selection).await;
+    let report = report.map_err(|reason| {
+        let message = format!(
+            "Failed to reach all events: {reason}. Check the nodes with `admin event status`, \
+             then repeat the request."
+        );
+        S3Error::new(ErrorCode::ServiceUnavailable, message)
+    })?;
+    match op.action {
+        QueueAction::List => json_response(&to_event_list(report)),
+        QueueAction::Retry => json_response(&RetryResult {
+            retried: report.changed,
+        }),
+        QueueAction::Purge => json_response(&PurgeResult {
+            purged: report.changed,
+        }),
+    }
+}
+
+fn to_event_list(mut report: QueueReport) -> EventList {
+    let is_truncated = report.is_truncated();
+    report.listed.sort_by_key(|entry| entry.queued_at);
+    report.listed.truncate(QueueReport::LISTED_MAX);
+    let events = report.listed.into_iter().map(|entry| UndeliveredEvent {
+        time: iso8601(entry.queued_at),
+        name: entry.event,
+        bucket: entry.bucket,
+        key: entry.key,
+        is_dead_letter: entry.is_dead_letter,
+    });
+    EventList {
+        events: events.collect(),
+        is_truncated,
     }
 }
 

@@ -1,15 +1,18 @@
-//! Connects the dry run of lifecycle rules to the store.
+//! The dry run of lifecycle rules.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::{AdminFuture, LifecyclePreview};
+use admin_api::AdminContext;
+use admin_api::response::{AdminResponse, json_response};
 use admin_types::lifecycle::{DryRunReport, PlannedAction};
-use cluster_state::Bucket;
-use lifecycle::Rules;
+use auth::{Action, ConditionValues, Resource};
 use maintenance::store_versioning;
-use s3_types::{ErrorCode, S3Error};
-use store::{DueKey, ExpiryScan, ScanPosition};
+use s3_types::{ErrorCode, S3Error, parse_lifecycle};
+use store::{DueKey, ExpiryScan, ScanPosition, Store};
+use tokio::runtime::Handle;
+use tokio::sync::oneshot;
+use types::{BucketName, ObjectKey};
 
 use super::ClusterAdmin;
 
@@ -17,45 +20,90 @@ use super::ClusterAdmin;
 /// admin requests.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 
-impl LifecyclePreview for ClusterAdmin {
-    fn dry_run_lifecycle(
-        &self,
-        bucket: &Bucket,
-        rules: Rules,
-        marker: Option<String>,
-    ) -> AdminFuture<Result<DryRunReport, S3Error>> {
-        let store = Arc::clone(&self.node.store);
-        let (bucket, versioning) = (bucket.id(), store_versioning(bucket.versioning));
-        Box::pin(async move {
-            let start = Some(ScanPosition::default());
-            let position = marker.map_or(start, |marker| ScanPosition::parse(&marker));
-            let mut scan = ExpiryScan {
-                bucket,
-                versioning,
-                rules,
-                clock: store
-                    .expirer()
-                    .clock()
-                    .ok_or(ErrorCode::ServiceUnavailable)?,
-                set: None,
-                position: position.ok_or(ErrorCode::XMinioAdminInvalidArgument)?,
-            };
-            let (started, mut report) = (Instant::now(), DryRunReport::default());
-            while report.next_marker.is_none() {
-                let page = store.expirer().scan(&scan).await.map_err(|error| {
-                    let message = format!("Failed to list the bucket: {error}.");
-                    S3Error::new(ErrorCode::ServiceUnavailable, message)
-                })?;
-                report.scanned += page.scanned;
-                page.due.into_iter().for_each(|due| add(&mut report, due));
-                let Some(next) = page.next else { break };
-                let is_late = started.elapsed() >= REQUEST_TIME_MAX;
-                report.next_marker = is_late.then(|| next.to_string());
-                scan.position = next;
-            }
-            Ok(report)
-        })
+/// Reports what the rules in the request body would change, from `marker` on.
+///
+/// The report names keys, so the caller must also be allowed to list what the rules cover. A
+/// tag filter reveals tags, and so needs the permission to read them.
+pub(super) async fn dry_run(
+    name: BucketName,
+    marker: Option<String>,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    // The scan can reach every key, as a listing with an empty prefix does.
+    let mut keys = ConditionValues::default();
+    keys.set("s3:prefix", "");
+    let requester = ctx.requester.with_keys(&keys);
+    let authorize = |action| {
+        let resource = Resource::Bucket(name.clone());
+        requester.authorize(&ctx.state, action, resource)
+    };
+    authorize(Action::ListBucketVersions)?;
+    let bucket = ctx.state.buckets.get(name.as_str());
+    let bucket = bucket.ok_or(ErrorCode::NoSuchBucket)?;
+    let rules = parse_lifecycle(&ctx.body)?;
+    if !rules.upload_prefixes().is_empty() {
+        authorize(Action::ListBucketMultipartUploads)?;
     }
+    for rule in rules.iter().filter(|rule| !rule.filter.tags.is_empty()) {
+        // Only a resource that covers the whole prefix matches this key.
+        let key = ObjectKey::parse(&format!("{}*", rule.filter.key_prefix()));
+        let objects = Resource::Object(
+            name.clone(),
+            key.or_else(|_| ObjectKey::parse("*"))
+                .map_err(|_| ErrorCode::InternalError)?,
+        );
+        let noncurrent = rule.noncurrent.map(|_| Action::GetObjectVersionTagging);
+        for action in noncurrent.into_iter().chain([Action::GetObjectTagging]) {
+            ctx.requester.yield_if_busy().await;
+            ctx.requester
+                .authorize(&ctx.state, action, objects.clone())?;
+        }
+    }
+    let store = Arc::clone(&admin.node.store);
+    let start = Some(ScanPosition::default());
+    let position = marker.map_or(start, |marker| ScanPosition::parse(&marker));
+    let scan = ExpiryScan {
+        bucket: bucket.id(),
+        versioning: store_versioning(bucket.versioning),
+        rules,
+        clock: store
+            .expirer()
+            .clock()
+            .ok_or(ErrorCode::ServiceUnavailable)?,
+        set: None,
+        position: position.ok_or(ErrorCode::XMinioAdminInvalidArgument)?,
+    };
+    // The caller chooses the rules and the versions, so one key can take seconds to evaluate.
+    let (_cancel_on_drop, cancelled) = oneshot::channel::<()>();
+    let scan = async move {
+        tokio::select! {
+            biased;
+            _ = cancelled => None,
+            report = evaluate(&store, scan) => Some(report),
+        }
+    };
+    let report = ctx.run_blocking(|| Handle::current().block_on(scan)).await;
+    json_response(&report.ok_or(ErrorCode::InternalError)??)
+}
+
+/// Evaluates the rules for the next part of a bucket.
+async fn evaluate(store: &Store, mut scan: ExpiryScan) -> Result<DryRunReport, S3Error> {
+    let started = Instant::now();
+    let mut report = DryRunReport::default();
+    while report.next_marker.is_none() {
+        let page = store.expirer().scan(&scan).await.map_err(|error| {
+            let message = format!("Failed to list the bucket: {error}.");
+            S3Error::new(ErrorCode::ServiceUnavailable, message)
+        })?;
+        report.scanned += page.scanned;
+        page.due.into_iter().for_each(|due| add(&mut report, due));
+        let Some(next) = page.next else { break };
+        let is_late = started.elapsed() >= REQUEST_TIME_MAX;
+        report.next_marker = is_late.then(|| next.to_string());
+        scan.position = next;
+    }
+    Ok(report)
 }
 
 fn add(report: &mut DryRunReport, due: DueKey) {

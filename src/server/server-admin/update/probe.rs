@@ -14,11 +14,11 @@ use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
-use s3_api::{Quotas, S3Handler, S3HandlerConfig};
+use s3_api::S3HandlerConfig;
 use s3_types::Domains;
 use server_http::counters::Metrics;
 use server_http::listen::HttpServer;
-use server_node::s3_service::S3Service;
+use server_node::s3_service::{S3Service, s3_handler_config};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -122,31 +122,20 @@ impl Updater {
     }
 
     fn s3_server(&self) -> HttpServer<S3Service> {
-        let (node, limits, usage) = (&self.node, &self.config.limits, self.node.usage.clone());
-        let handler = S3Handler::new(S3HandlerConfig {
-            store: Arc::clone(&node.store),
-            cluster_state: Arc::clone(&node.cluster_state),
+        let node = &self.node;
+        let limits = &self.config.limits;
+        let mut handler = S3HandlerConfig {
             iam: Arc::new(iam::Iam::new(Arc::clone(&node.cluster_state), None)),
-            keyring: Arc::clone(&node.keyring),
-            replicator: Arc::clone(&node.replicator),
-            // An outage of the key server must not look like a bad release.
-            encryption: self
-                .config
-                .keys
-                .default_encryption
-                .clone()
-                .filter(|_| node.keyring.health().last_error.is_none()),
             region: None,
             domains: Domains::default(),
-            body_idle_timeout: limits.idle_timeout,
-            notifier: Arc::clone(&node.sources.notifier),
-            // The probe opens no event stream.
-            subscribe: Box::new(|_| tokio::sync::mpsc::channel(1).1),
-            quotas: Arc::new(Quotas::new(Box::new(move |bucket| {
-                usage.borrow().bytes(bucket)
-            }))),
-        });
-        let (metrics, (_, not_frozen)) = (Arc::new(Metrics::new()), watch::channel(false));
+            ..s3_handler_config(node, &self.config)
+        };
+        // An outage of the key server must not look like a bad release.
+        if node.keyring.health().last_error.is_some() {
+            handler.encryption = None;
+        }
+        let metrics = Arc::new(Metrics::new());
+        let (_, not_frozen) = watch::channel(false);
         let service = S3Service::new(
             handler,
             Arc::clone(&metrics),

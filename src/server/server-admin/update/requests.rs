@@ -7,7 +7,6 @@ use admin_api::{ReleaseSource, RolloutAction, RolloutOptions, map_propose_error}
 use admin_types::update::UpdateStatus;
 use bytes::Bytes;
 use cluster_state::{CommandError, FormatLevel, ProposeError, RaiseLevelError};
-use futures_util::future::BoxFuture;
 use release::{BUNDLE_LEN_MAX, Bundle};
 use rollout::{
     Control, Error, Gates, Goal, Observation, Plan, RolloutState, SignedManifest, Status, Target,
@@ -32,48 +31,46 @@ impl Updater {
     /// - `MethodNotAllowed` for an update or rollback if updates are disabled.
     /// - `XMinioAdminUpdateURLNotReachable` or `XMinioAdminUpdateApplyFailure` for a bad release.
     /// - `OperationAborted` if the state of the rollout or of the nodes does not allow the request.
-    pub fn handle(
-        self: Arc<Self>,
+    pub(crate) async fn handle(
+        self: &Arc<Self>,
         action: RolloutAction,
         options: RolloutOptions,
-    ) -> BoxFuture<'static, Result<UpdateStatus, S3Error>> {
-        Box::pin(async move {
-            match action {
-                RolloutAction::Status => {}
-                RolloutAction::Update(_) | RolloutAction::Rollback(_)
-                    if !self.config.update.is_enabled =>
-                {
-                    let message = "Updates are disabled by SARSEN_UPDATE=off or MINIO_UPDATE=off.";
-                    return Err(S3Error::new(ErrorCode::MethodNotAllowed, message));
-                }
-                RolloutAction::Update(source) => self.update(source, options).await?,
-                RolloutAction::Rollback(source) => self.roll_back(source, options).await?,
-                RolloutAction::Restart => self.start(Goal::Restart, options, None).await?,
-                RolloutAction::Drain(_) if self.node.admin_client.is_none() => {
-                    return Err(S3Error::invalid_request(
-                        "The only node of a deployment cannot be drained.",
-                    ));
-                }
-                RolloutAction::Drain(node) => {
-                    self.start(Goal::Drain(self.find_node(&node)?), options, None)
-                        .await?
-                }
-                RolloutAction::Undrain(node) => {
-                    self.control(Control::Undrain(self.find_node(&node)?))
-                        .await?
-                }
-                RolloutAction::Pause => self.control(Control::Pause).await?,
-                RolloutAction::Resume => {
-                    self.control(Control::Resume {
-                        force: options.force,
-                    })
-                    .await?
-                }
-                RolloutAction::Cancel => self.control(Control::Cancel).await?,
-                RolloutAction::Finalize => self.finalize().await?,
+    ) -> Result<UpdateStatus, S3Error> {
+        match action {
+            RolloutAction::Status => {}
+            RolloutAction::Update(_) | RolloutAction::Rollback(_)
+                if !self.config.update.is_enabled =>
+            {
+                let message = "Updates are disabled by SARSEN_UPDATE=off or MINIO_UPDATE=off.";
+                return Err(S3Error::new(ErrorCode::MethodNotAllowed, message));
             }
-            Ok(self.status().await)
-        })
+            RolloutAction::Update(source) => self.update(source, options).await?,
+            RolloutAction::Rollback(source) => self.roll_back(source, options).await?,
+            RolloutAction::Restart => self.start(Goal::Restart, options, None).await?,
+            RolloutAction::Drain(_) if self.node.admin_client.is_none() => {
+                return Err(S3Error::invalid_request(
+                    "The only node of a deployment cannot be drained.",
+                ));
+            }
+            RolloutAction::Drain(node) => {
+                self.start(Goal::Drain(self.find_node(&node)?), options, None)
+                    .await?
+            }
+            RolloutAction::Undrain(node) => {
+                self.control(Control::Undrain(self.find_node(&node)?))
+                    .await?
+            }
+            RolloutAction::Pause => self.control(Control::Pause).await?,
+            RolloutAction::Resume => {
+                self.control(Control::Resume {
+                    force: options.force,
+                })
+                .await?
+            }
+            RolloutAction::Cancel => self.control(Control::Cancel).await?,
+            RolloutAction::Finalize => self.finalize().await?,
+        }
+        Ok(self.status().await)
     }
 
     async fn update(

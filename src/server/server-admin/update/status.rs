@@ -6,7 +6,6 @@ use std::time::Duration;
 use admin_types::update::{NodeUpdateStatus, RolloutStatus, UpdateStatus};
 use bytes::Bytes;
 use cluster_state::FormatLevel;
-use futures_util::future::BoxFuture;
 use release::{Bundle, HEADER_LEN_MAX, VERSION};
 use rollout::{Goal, Observation, ObservedNode, Phase, Rollout, Status};
 use s3_types::iso8601;
@@ -91,24 +90,22 @@ impl Updater {
     }
 
     /// Returns the version at the configured release URL, if it is signed and newer than this one.
-    pub fn available_version(&self) -> BoxFuture<'_, Option<String>> {
-        Box::pin(async move {
-            let config = &self.config.update;
-            let url = config.url.as_ref().filter(|_| config.is_enabled)?;
-            if let Some((queried, version)) = &*self.latest_release.lock()
-                && queried.elapsed() < LATEST_RELEASE_TTL
-            {
-                return version.clone();
-            }
-            let version = self.query_version(url).await;
-            let version = version
-                .inspect_err(|error| tracing::warn!(%error, "failed to query the release URL"));
-            let version = version
-                .ok()
-                .filter(|version| release::is_newer(version, VERSION));
-            *self.latest_release.lock() = Some((Instant::now(), version.clone()));
-            version
-        })
+    pub(crate) async fn available_version(&self) -> Option<String> {
+        let config = &self.config.update;
+        let url = config.url.as_ref().filter(|_| config.is_enabled)?;
+        if let Some((queried, version)) = &*self.latest_release.lock()
+            && queried.elapsed() < LATEST_RELEASE_TTL
+        {
+            return version.clone();
+        }
+        let version = self.query_version(url).await;
+        let version =
+            version.inspect_err(|error| tracing::warn!(%error, "failed to query the release URL"));
+        let version = version
+            .ok()
+            .filter(|version| release::is_newer(version, VERSION));
+        *self.latest_release.lock() = Some((Instant::now(), version.clone()));
+        version
     }
 
     async fn query_version(&self, url: &str) -> io::Result<String> {

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use admission::{BucketCounters, BucketStats, OperationCounters, TTFB_SECONDS};
 use prometheus::proto::MetricType::{COUNTER, GAUGE};
-use s3_api::{BucketCounters, BucketStats, OperationCounters, TTFB_SECONDS};
 
 use crate::metrics::page::{Page, sample};
 

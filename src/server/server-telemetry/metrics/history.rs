@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 use std::time::Instant;
 
-use admin_api::MetricsSample;
+use admin_types::history::MetricsSample;
 use parking_lot::Mutex;
 use prometheus::IntCounterVec;
 use prometheus::core::Collector;

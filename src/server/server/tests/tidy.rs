@@ -294,7 +294,9 @@ fn test_features(files: &[Source]) -> Vec<String> {
 /// Finds unimplemented admin routes outside the central list, which gives an alternative for each.
 fn unlisted_stubs(files: &[Source]) -> Vec<String> {
     let is_route = |file: &&Source| {
-        let name = file.path.strip_prefix("src/api/admin-api/");
+        let name = ["src/api/admin-api/", "src/server/server-admin/"]
+            .into_iter()
+            .find_map(|folder| file.path.strip_prefix(folder));
         name.is_some_and(|name| name.ends_with(".rs") && !NOT_IMPLEMENTED_FILES.contains(&name))
     };
     let has_stub = |file: &&Source| {
@@ -433,7 +435,7 @@ type Rule = fn(&[Source]) -> Vec<String>;
 type Case = (Rule, &'static str, &'static str);
 
 /// Rules, each with a file that violates it once.
-const VIOLATIONS: [Case; 20] = [
+const VIOLATIONS: [Case; 21] = [
     (
         unboxed_futures,
         "src/storage/store/lib.rs",
@@ -503,7 +505,12 @@ const VIOLATIONS: [Case; 20] = [
     (unsafe_code, UNSAFE_FILES[0], "fn f() { unsafe { g() } }\n"),
     (
         unlisted_stubs,
-        "src/api/admin-api/cluster/heal.rs",
+        "src/api/admin-api/node_op/heal.rs",
+        "fn f() { g(ErrorCode::NotImplemented) }\n",
+    ),
+    (
+        unlisted_stubs,
+        "src/server/server-admin/admin_backend/heal.rs",
         "fn f() { g(ErrorCode::NotImplemented) }\n",
     ),
     (banned_markers, "docs/a.md", concat!("a\nTO", "DO: b\n")),

@@ -1,18 +1,14 @@
-//! Object, drive and network speed tests.
+//! Requests for object, drive and network speed tests.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use http_body_util::BodyExt;
 use iam::IncomingBody;
+use proto::{admin as pb, convert_struct};
 use s3_types::{ErrorCode, Query, S3Error};
 use tokio::time::timeout;
 use types::parse_duration;
-
-use crate::context::AdminContext;
-use crate::deployment::diagnostics::{DriveTestParams, ObjectTestParams, SpeedTestRequest};
-use crate::response::AdminResponse;
-use crate::response::streaming::stream_lines;
 
 /// Allowed object and file sizes. A started transfer always completes, so its size must be bounded.
 const SIZE_RANGE: RangeInclusive<u64> = 1..=5 << 30;
@@ -20,6 +16,43 @@ const DURATION_RANGE: RangeInclusive<Duration> =
     Duration::from_millis(100)..=Duration::from_secs(600);
 const CONCURRENCY_RANGE: RangeInclusive<usize> = 1..=256;
 const BLOCK_SIZE_RANGE: RangeInclusive<usize> = 4096..=64 << 20;
+
+/// A speed test and its parameters.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum SpeedTestRequest {
+    /// Writes and reads objects through all nodes.
+    Objects(ObjectTestParams),
+    /// Writes and reads a file on every drive.
+    Drives(DriveTestParams),
+    /// Measures each node's throughput from all other nodes for this duration.
+    Network(Duration),
+}
+
+/// Parameters of an object speed test.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ObjectTestParams {
+    /// Object size in bytes.
+    pub size: u64,
+    /// Duration of the write phase, and of the read phase.
+    pub duration: Duration,
+    /// Number of concurrent requests per node.
+    pub concurrency: usize,
+    /// Whether to repeat the test with higher concurrency while throughput improves.
+    pub autotune: bool,
+}
+
+/// Parameters of a drive speed test.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DriveTestParams {
+    /// Size of the file on each drive, in bytes.
+    pub size: u64,
+    /// Size of each read and write, in bytes.
+    pub block_size: usize,
+    /// Whether a node tests its drives one at a time.
+    pub serial: bool,
+}
+
+convert_struct!(DriveTestParams => pb::DriveTestRequest { size, block_size, serial });
 
 impl SpeedTestRequest {
     /// Parses a request. `kind` is the last path segment. Missing parameters get the defaults of
@@ -78,11 +111,6 @@ pub(crate) async fn discard_body(mut body: IncomingBody) -> Result<(), S3Error> 
     timeout(*DURATION_RANGE.end(), drain)
         .await
         .map_err(|_| ErrorCode::RequestTimeout.into())
-}
-
-/// Runs a speed test and streams its results.
-pub(crate) fn run(request: SpeedTestRequest, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    stream_lines(&ctx.connection, || ctx.deployment.speed_test(request))
 }
 
 #[cfg(test)]

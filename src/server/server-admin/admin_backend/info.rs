@@ -3,38 +3,46 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use admin_api::response::{AdminResponse, format_time, json_response};
+use admin_api::{AdminContext, cached_kms_status, describe_account};
+use admin_types::buckets::{BucketQuota, QuotaUsage};
 use admin_types::events::TargetStatus;
 use admin_types::info::{
     BucketUsageInfo, Count, CountedUsage, DataUsage, DriveInfo, ErasureLayout, ErasureSummary,
     NodeInfo, NodeReport, ObjectCounts, ServerInfo, ServiceStatus, Services, SetCapacity, Size,
     StatusById, StorageInfo,
 };
+use admin_types::standby::SiteStatus;
 use cluster_state::{State, weak_password_warning};
-use s3_types::S3Error;
+use s3_types::{ErrorCode, S3Error};
+use server_node::bucket_usage::UsageSnapshot;
+use server_node::fault_tolerance;
 use tokio::time::timeout;
-use types::BucketUsage;
+use types::{BucketUsage, NodeId};
 
-use crate::context::AdminContext;
-use crate::deployment::{Drive, DriveState, Node, NodeState, Pool, UsageSnapshot};
-use crate::kms::master_keys;
-use crate::response::{AdminResponse, format_time, json_response};
+use super::ClusterAdmin;
+use super::status::{Drive, DriveState, Node, Pool};
 
 /// Timeout of the LDAP probe. It is short because server info is needed most when a dependency
 /// hangs.
 const LDAP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The lag from which `admin info` warns, in seconds.
+const LAG_WARNING_SECS: u64 = 900;
+
 /// Returns the server info for `mc admin info`.
-pub(crate) async fn info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let targets = ctx.deployment.local_event_targets();
-    let (mut info, targets) = tokio::join!(server_info(ctx), targets);
-    let availability = ctx.deployment.availability();
-    info.fault_tolerance = Some(availability.tolerance);
-    info.warnings = availability.warnings;
+pub(super) async fn info(
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let targets = admin.node.event_targets();
+    let (mut info, targets) = tokio::join!(server_info(admin, ctx), targets);
+    info.fault_tolerance = Some(fault_tolerance::remaining(&admin.node));
+    info.warnings = admin.warnings("writes are unavailable: ");
     add_event_targets(&mut info, targets);
-    info.warnings.extend(super::standby::warnings(
-        &ctx.deployment.replicator().site_status().await,
-    ));
-    info.available_version = ctx.deployment.available_version().await;
+    info.warnings
+        .extend(standby_warnings(&admin.node.replicator.site_status().await));
+    info.available_version = admin.updater.available_version().await;
     // Only root sees this warning, because it would help other users to guess the secret key.
     let root = ctx
         .state
@@ -61,9 +69,11 @@ fn add_event_targets(info: &mut ServerInfo, targets: Vec<TargetStatus>) {
 }
 
 /// Builds the part of the server info that the health report also includes.
-pub(crate) async fn server_info(ctx: &AdminContext) -> ServerInfo {
-    let (pools, nodes) = (ctx.deployment.pools(), ctx.deployment.nodes());
-    let snapshot = ctx.deployment.usage().await;
+pub(super) async fn server_info(admin: &ClusterAdmin, ctx: &AdminContext) -> ServerInfo {
+    let pools = admin.pools();
+    let nodes = admin.nodes();
+    let addresses = admin.addresses();
+    let snapshot = admin.usage().await;
     let total = snapshot.map(|snapshot| total_usage(&snapshot, &ctx.state));
     let count = |count| Count { count };
     let drives = || nodes.iter().flat_map(|node| &node.drives);
@@ -77,7 +87,7 @@ pub(crate) async fn server_info(ctx: &AdminContext) -> ServerInfo {
         versions: total.map(|total| count(total.versions)),
         delete_markers: total.map(|total| count(total.delete_markers)),
         usage: total.map(|total| Size { size: total.bytes }),
-        services: services(ctx).await,
+        services: services(admin, ctx).await,
         backend: ErasureSummary {
             backend_type: "Erasure".to_owned(),
             online_disks,
@@ -87,7 +97,10 @@ pub(crate) async fn server_info(ctx: &AdminContext) -> ServerInfo {
             total_sets: pools.iter().map(|pool| pool.sets).collect(),
             total_drives_per_set: pools.iter().map(|pool| pool.drives).collect(),
         },
-        servers: nodes.iter().map(node_info).collect(),
+        servers: nodes
+            .iter()
+            .map(|node| node_info(node, &addresses))
+            .collect(),
         pools: capacity_by_set(drives()),
         ..ServerInfo::default()
     }
@@ -98,7 +111,7 @@ fn state_label(is_online: bool) -> String {
 }
 
 /// Returns the status of this node's KMS, LDAP server and webhooks.
-async fn services(ctx: &AdminContext) -> Services {
+async fn services(admin: &ClusterAdmin, ctx: &AdminContext) -> Services {
     let status = |is_up| ServiceStatus {
         status: Some(state_label(is_up)),
     };
@@ -107,7 +120,7 @@ async fn services(ctx: &AdminContext) -> Services {
         let probed = timeout(LDAP_PROBE_TIMEOUT, provider.probe()).await;
         ldap = status(matches!(probed, Ok(Ok(()))));
     }
-    let webhooks = ctx.deployment.webhooks();
+    let webhooks = admin.node.sources.sinks.audit.webhooks();
     let of_kind = |kind: &str| {
         let webhooks = webhooks.iter().filter(|(name, _)| name.starts_with(kind));
         webhooks
@@ -115,7 +128,7 @@ async fn services(ctx: &AdminContext) -> Services {
             .collect()
     };
     Services {
-        kms_status: vec![master_keys::cached_status(&ctx.keyring)],
+        kms_status: vec![cached_kms_status(&admin.node.keyring)],
         ldap,
         audit: of_kind("audit"),
         logger: of_kind("logger"),
@@ -123,25 +136,27 @@ async fn services(ctx: &AdminContext) -> Services {
     }
 }
 
-fn node_info(node: &Node) -> NodeInfo {
-    let report = node.report.as_ref().map(|report| {
-        let reachable = report.reachable.iter();
-        let network = reachable.map(|(node, is_up)| (node.clone(), state_label(*is_up)));
-        let expiry = report.certificate_expiry;
+fn node_info(node: &Node, addresses: &BTreeMap<NodeId, String>) -> NodeInfo {
+    let report = node.status.as_ref().map(|status| {
+        let network = addresses.iter().map(|(peer, address)| {
+            let is_reachable = status.live_nodes.contains(&peer.as_u64());
+            (address.clone(), state_label(is_reachable))
+        });
+        let expiry = status.certificate_expiry;
         NodeReport {
-            version: report.version.clone(),
-            uptime: Some(report.uptime.as_secs()),
-            state_age: report.staleness.as_secs(),
+            version: status.version.clone(),
+            uptime: Some(status.uptime_s),
+            state_age: status.staleness_s,
             network: network.collect(),
-            certificate_expiry: expiry.map(|at| format_time(at.as_millis())),
+            certificate_expiry: expiry.map(|secs| format_time(secs.saturating_mul(1000))),
         }
     });
     let pools = node.drives.iter().map(|drive| drive.position.0 + 1);
     let pool_numbers: BTreeSet<usize> = pools.collect();
-    let state = match node.state {
-        NodeState::Online => "online",
-        NodeState::Starting => "initializing",
-        NodeState::Offline => "offline",
+    let state = match &node.status {
+        Some(status) if status.ready => "online",
+        Some(_) => "initializing",
+        None => "offline",
     };
     NodeInfo {
         state: state.to_owned(),
@@ -157,7 +172,7 @@ fn is_online(drive: &Drive) -> bool {
     matches!(drive.state, DriveState::Healthy | DriveState::Healing)
 }
 
-pub(crate) fn drive_info(drive: &Drive) -> DriveInfo {
+pub(super) fn drive_info(drive: &Drive) -> DriveInfo {
     let state = match drive.state {
         DriveState::Healthy | DriveState::Healing => "ok",
         DriveState::ReadOnly => "faulty",
@@ -197,17 +212,20 @@ fn capacity_by_set<'a>(
 }
 
 /// Returns the status of every drive.
-pub(crate) fn storage_info(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let nodes = ctx.deployment.nodes();
+pub(super) fn storage_info(
+    admin: &ClusterAdmin,
+    _: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let nodes = admin.nodes();
     let drives = nodes.iter().flat_map(|node| &node.drives);
     json_response(&StorageInfo {
         disks: drives.map(drive_info).collect(),
-        backend: backend(&nodes, &ctx.deployment.pools()),
+        backend: backend(&nodes, &admin.pools()),
     })
 }
 
 /// Describes the erasure coding layout, for storage info and account info.
-pub(crate) fn backend(nodes: &[Node], pools: &[Pool]) -> ErasureLayout {
+pub(super) fn backend(nodes: &[Node], pools: &[Pool]) -> ErasureLayout {
     let count = |online: bool| {
         let is_counted = |drive: &&Drive| is_online(drive) == online;
         let drives = |node: &Node| node.drives.iter().filter(is_counted).count();
@@ -234,7 +252,7 @@ pub(crate) fn backend(nodes: &[Node], pools: &[Pool]) -> ErasureLayout {
 }
 
 /// Returns the lowest `STANDARD` and `REDUCED_REDUNDANCY` parity of all pools.
-pub(crate) fn parity(pools: &[Pool]) -> (usize, usize) {
+pub(super) fn parity(pools: &[Pool]) -> (usize, usize) {
     let least = |parity: fn(&Pool) -> usize| pools.iter().map(parity).min().unwrap_or(0);
     (
         least(|pool| pool.standard.parity()),
@@ -244,21 +262,21 @@ pub(crate) fn parity(pools: &[Pool]) -> (usize, usize) {
 
 /// Sums the usage of the buckets that still exist.
 fn total_usage(snapshot: &UsageSnapshot, state: &State) -> BucketUsage {
+    let buckets = snapshot.buckets();
     let mut total = BucketUsage::default();
     for bucket in state.buckets.values() {
-        total += snapshot
-            .buckets
-            .get(&bucket.id())
-            .copied()
-            .unwrap_or_default();
+        total += buckets.get(&bucket.id()).copied().unwrap_or_default();
     }
     total
 }
 
 /// Returns the usage of each bucket and the total capacity.
-pub(crate) async fn data_usage(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let snapshot = ctx.deployment.usage().await;
-    let nodes = ctx.deployment.nodes();
+pub(super) async fn data_usage(
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let snapshot = admin.usage().await;
+    let nodes = admin.nodes();
     let drives = nodes.iter().flat_map(|node| &node.drives);
     let spaces = drives.filter_map(|drive| drive.space);
     let (total, free) = spaces.fold((0, 0), |sum, space| (sum.0 + space.0, sum.1 + space.1));
@@ -279,13 +297,14 @@ fn counted_usage(snapshot: &UsageSnapshot, state: &State) -> CountedUsage {
     };
     let total = total_usage(snapshot, state);
     let mut counted = CountedUsage {
-        last_update: format_time(snapshot.counted_at.as_millis()),
+        last_update: format_time(snapshot.counted_ms),
         counts: counts(&total),
         objects_total_size: total.bytes,
         ..CountedUsage::default()
     };
+    let buckets = snapshot.buckets();
     for (name, bucket) in &state.buckets {
-        if let Some(usage) = snapshot.buckets.get(&bucket.id()) {
+        if let Some(usage) = buckets.get(&bucket.id()) {
             let (size, counts) = (usage.bytes, counts(usage));
             counted.buckets_sizes.insert(name.to_string(), size);
             counted
@@ -294,4 +313,56 @@ fn counted_usage(snapshot: &UsageSnapshot, state: &State) -> CountedUsage {
         }
     }
     counted
+}
+
+/// Returns the warnings about a pair of sites.
+fn standby_warnings(status: &SiteStatus) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let Some(primary) = &status.primary {
+        warnings.push(format!(
+            "This site is a read-only standby of {}.",
+            primary.url
+        ));
+    }
+    let mut sites = status.primary.iter().chain(&status.standby);
+    if sites.any(|it| {
+        it.lag_seconds(status.now_ms) > LAG_WARNING_SECS
+            || !it.progress.exceptions.is_empty()
+            || !it.progress.error.is_empty()
+    }) {
+        warnings.push("The standby site is not current. Run `sarsen standby status`.".to_owned());
+    }
+    warnings
+}
+
+/// Returns a quota. Its usage is optional, because the cost grows with the number of buckets.
+pub(super) async fn bucket_quota(
+    name: &str,
+    with_usage: bool,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let bucket = ctx.state.buckets.get(name).ok_or(ErrorCode::NoSuchBucket)?;
+    let mut quota = BucketQuota::new(bucket.quota);
+    quota.objects = Some(bucket.object_quota.unwrap_or(0));
+    if with_usage && let Some(snapshot) = admin.usage().await {
+        quota.used = snapshot
+            .buckets()
+            .get(&bucket.id())
+            .map(|usage| QuotaUsage {
+                size: usage.charged.bytes,
+                objects: usage.charged.objects,
+            });
+    }
+    json_response(&quota)
+}
+
+/// Returns the caller's policy, and the buckets that the caller can access.
+pub(super) async fn account_info(
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let usage = admin.usage().await.unwrap_or_default().buckets();
+    let layout = backend(&admin.nodes(), &admin.pools());
+    json_response(&describe_account(&usage, layout, ctx).await?)
 }

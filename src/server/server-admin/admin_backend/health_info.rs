@@ -2,13 +2,14 @@
 
 use std::cmp::Reverse;
 
+use admin_api::response::{AdminResponse, format_time, raw_json_response};
+use admin_api::{AdminContext, NodeNames};
 use s3_types::S3Error;
 use serde_json::{Value, json};
+use server_host::metrics::HostMetrics;
 
-use crate::cluster::info;
-use crate::context::AdminContext;
-use crate::deployment::host_metrics::{HostMetrics, HostMetricsByNode, from_hundredths};
-use crate::response::{AdminResponse, format_time, raw_json_response};
+use super::metrics::from_hundredths;
+use super::{ByNode, ClusterAdmin, info};
 
 /// Version of the report format.
 const VERSION: &str = "3";
@@ -16,18 +17,15 @@ const VERSION: &str = "3";
 /// beyond that document, and would then wait forever for the rest.
 const VERSION_LEN: usize = 4096;
 
-/// Whether a report shows node names, or replaces them so that it can be shared.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum NodeNames {
-    Real,
-    Anonymized,
-}
-
 /// Returns the health report, preceded by a separate version document that clients check first.
-pub(crate) async fn report(names: NodeNames, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let host_metrics = ctx.deployment.host_metrics().await;
+pub(super) async fn report(
+    names: NodeNames,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let host_metrics = admin.host_metrics().await;
     let version = json!({ "version": VERSION }).to_string();
-    let mut document = report_json(&host_metrics, ctx).await.to_string();
+    let mut document = report_json(&host_metrics, admin, ctx).await.to_string();
     if names == NodeNames::Anonymized {
         document = anonymize(document, host_metrics.keys());
     }
@@ -47,7 +45,11 @@ fn anonymize<'a>(document: String, names: impl Iterator<Item = &'a String>) -> S
     })
 }
 
-async fn report_json(host: &HostMetricsByNode, ctx: &AdminContext) -> Value {
+async fn report_json(
+    host: &ByNode<HostMetrics>,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Value {
     let per_node = |render: fn(&HostMetrics) -> Value| -> Vec<Value> {
         let entry = host.iter().map(|(node, result)| {
             let mut entry = result
@@ -69,7 +71,7 @@ async fn report_json(host: &HostMetricsByNode, ctx: &AdminContext) -> Value {
                 json!({ "info": { "os": system, "kernelVersion": release, "kernelArch": processor, "uptime": host.uptime_secs } })
             }),
         },
-        "minio": { "info": info::server_info(ctx).await },
+        "minio": { "info": info::server_info(admin, ctx).await },
     })
 }
 

@@ -142,7 +142,7 @@ struct RequestState {
 
 impl BucketRequest {
     /// Selects the counters. The caller must have checked that the bucket exists.
-    pub(crate) fn begin(&self, bucket: &str, operation: &'static str, now: Timestamp) {
+    pub fn begin(&self, bucket: &str, operation: &'static str, now: Timestamp) {
         self.0.counters.get_or_init(|| {
             let counters = self.0.stats.get_or_create(bucket, operation);
             counters.in_flight.fetch_add(1, Relaxed);
@@ -158,7 +158,7 @@ impl BucketRequest {
     }
 
     /// Records bytes of the request body.
-    pub(crate) fn record_received(&self, len: usize) {
+    pub fn record_received(&self, len: usize) {
         self.add(|it| &it.received_bytes, len);
     }
 

@@ -58,11 +58,3 @@ pub struct HostMemory {
     /// The page cache.
     pub cached: u64,
 }
-
-/// The metrics of each node, or the error that prevented collecting them, by address.
-pub type HostMetricsByNode = BTreeMap<String, Result<HostMetrics, String>>;
-
-/// Converts a value in hundredths to a floating-point number.
-pub(crate) fn from_hundredths(value: u64) -> f64 {
-    f64::from(u32::try_from(value).unwrap_or(u32::MAX)) / 100.0
-}

@@ -2,32 +2,33 @@
 
 use std::collections::BTreeMap;
 
+use admin_api::response::{AdminResponse, format_time, json_response};
+use admin_api::{
+    AdminContext, HealJobError, HealOp, HealReport, HealRequest, HealState, HealedKey,
+};
 use admin_types::heal::{
     BackgroundHealStatus, DEEP_SCAN, DriveStates, HealItem, HealJob, HealOptions, HealStatus,
     ItemState, SetHealStatus,
 };
 use admin_types::info::{DriveInfo, RebuildProgress};
+use proto::{Convert, admin as pb};
 use s3_types::{ErrorCode, S3Error};
+use server_node::cluster::ServingStatus;
 
-use crate::cluster::info::{drive_info, parity};
-use crate::context::AdminContext;
-use crate::deployment::heal::{HealJobError, HealRequest, HealScope, HealState, HealedKey};
-use crate::deployment::{Drive, DriveState, Node, NodeState};
-use crate::request::from_json;
-use crate::response::{AdminResponse, format_time, json_response};
+use super::ClusterAdmin;
+use super::info::{drive_info, parity};
+use super::status::{Drive, DriveState, Node};
+use crate::node_admin::from_document;
 
-/// A heal operation as parsed from the path and query.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum HealOp {
-    Start { scope: HealScope, force: bool },
-    Status(String),
-    Stop(HealScope),
-}
-
-pub(crate) async fn heal(op: HealOp, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let options = match ctx.body.is_empty() {
-        true => HealOptions::default(),
-        false => from_json(&ctx.body)?,
+pub(super) async fn heal(
+    op: HealOp,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let options = if ctx.body.is_empty() {
+        HealOptions::default()
+    } else {
+        ctx.json_body()?
     };
     let is_status = matches!(op, HealOp::Status(_));
     let request = match op {
@@ -41,7 +42,7 @@ pub(crate) async fn heal(op: HealOp, ctx: &AdminContext) -> Result<AdminResponse
             force,
         },
     };
-    let report = ctx.deployment.heal(request).await;
+    let report = send_to_job(request, admin).await;
     let report = report.map_err(|error| match error {
         HealJobError::AlreadyRunning => ErrorCode::XMinioHealAlreadyRunning,
         HealJobError::NoSuchJob => ErrorCode::XMinioHealNoSuchProcess,
@@ -67,6 +68,38 @@ pub(crate) async fn heal(op: HealOp, ctx: &AdminContext) -> Result<AdminResponse
         settings: options,
         items: report.keys.into_iter().map(result_item).collect(),
     })
+}
+
+/// Starts a job on this node, or polls or stops it on the node that runs it.
+async fn send_to_job(
+    request: HealRequest,
+    admin: &ClusterAdmin,
+) -> Result<HealReport, HealJobError> {
+    let local = admin.node.heal_jobs.handle(request.clone());
+    if local.is_ok()
+        && matches!(request, HealRequest::Start { deep, dry_run, .. } if deep && !dry_run)
+    {
+        admin.node.topology.request_verification();
+    }
+    if local != Err(HealJobError::NoSuchJob) {
+        return local;
+    }
+    let request: pb::HealRequest = request.to_proto();
+    let mut responses = admin.broadcast(request).await.into_iter();
+    let report = responses.find_map(|(_, response)| response.and_then(from_document).ok());
+    report.map_or(local, Ok)
+}
+
+/// Returns how many lost or undecidable versions the last heal scans found.
+fn count_damaged(admin: &ClusterAdmin) -> u64 {
+    let mut peers = admin.live_nodes();
+    peers.remove(&admin.node.topology.node_id);
+    peers
+        .values()
+        .map(|status| status.heal)
+        .chain([admin.node.heal_status()])
+        .flat_map(|heal| [heal.lost, heal.undecidable])
+        .fold(0, u64::saturating_add)
 }
 
 /// Formats a heal result. Clients only count the drive states, so their order is arbitrary.
@@ -96,18 +129,21 @@ fn result_item(key: HealedKey) -> HealItem {
 }
 
 /// Returns the status of background healing.
-pub(crate) async fn background_status(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let (nodes, pools) = (ctx.deployment.nodes(), ctx.deployment.pools());
-    let offline = nodes.iter().filter(|node| node.state == NodeState::Offline);
+pub(super) async fn background_status(
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let nodes = admin.nodes();
+    let offline = nodes.iter().filter(|node| node.status.is_none());
     let offline_nodes = offline.map(|node| node.address.clone()).collect();
-    let host_metrics = ctx.deployment.host_metrics().await;
+    let host_metrics = admin.host_metrics().await;
     let mut sets: BTreeMap<(usize, usize), Vec<DriveInfo>> = BTreeMap::new();
     let counts = host_metrics
         .values()
         .flatten()
         .map(|host_metrics| host_metrics.heal_scan);
     let (scanned, total) = slowest_progress(counts);
-    let damaged = ctx.deployment.damaged_count();
+    let damaged = count_damaged(admin);
     for node in &nodes {
         for drive in &node.drives {
             let mut entry = drive_info(drive);
@@ -137,7 +173,7 @@ pub(crate) async fn background_status(ctx: &AdminContext) -> Result<AdminRespons
         set_index: set,
         disks,
     });
-    let (standard, reduced) = parity(&pools);
+    let (standard, reduced) = parity(&admin.pools());
     let parities = [("STANDARD", standard), ("REDUCED_REDUNDANCY", reduced)];
     json_response(&BackgroundHealStatus {
         offline_nodes,

@@ -1,10 +1,7 @@
-//! The routes of rolling updates and node drains.
+//! Requests for rolling updates, rolling restarts and node drains.
 
 use std::time::Duration;
 
-use admin_types::update::{
-    NodeUpdateStatus, ServerUpdateResponse, ServerUpdateResult, UpdateStatus,
-};
 use auth::Action;
 use bytes::Bytes;
 use http::Method;
@@ -14,28 +11,91 @@ use release::BUNDLE_LEN_MAX;
 use s3_types::{ErrorCode, Query, S3Error};
 use tokio::time::timeout;
 
-use crate::context::AdminContext;
-use crate::deployment::rollout::{ReleaseSource, RolloutAction, RolloutOptions};
 use crate::request::invalid_argument;
-use crate::response::{AdminResponse, json_response};
 
 /// How long the upload of a bundle may stall.
 const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The response format of an update request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum ResponseFormat {
+pub enum UpdateReply {
+    /// The status of the rollout.
     Status,
     /// MinIO's format before 2024, which describes one node.
     MinioV1,
+    /// MinIO's format with one result per node.
     MinioV2,
 }
 
 /// A parsed request for a rollout.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct UpdateOp {
-    action: RolloutAction,
-    options: RolloutOptions,
-    format: ResponseFormat,
+pub struct UpdateOp {
+    /// The requested action.
+    pub action: RolloutAction,
+    /// Its options.
+    pub options: RolloutOptions,
+    /// The format that the client expects.
+    pub format: UpdateReply,
+}
+
+/// What an operator requests.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RolloutAction {
+    /// Changes nothing.
+    Status,
+    /// Updates to a release, by default the one at the configured URL.
+    Update(Option<ReleaseSource>),
+    /// Returns to the previous version, by default with the binary that each node has retained.
+    Rollback(Option<ReleaseSource>),
+    /// Restarts the nodes one at a time.
+    Restart,
+    /// Takes the node with this address out of service.
+    Drain(String),
+    /// Returns the node with this address to service.
+    Undrain(String),
+    /// Stops after the current node.
+    Pause,
+    /// Continues after a pause or a failure.
+    Resume,
+    /// Ends the rollout after the current node.
+    Cancel,
+    /// Enables the formats of the running release, which rules out a rollback.
+    Finalize,
+}
+
+/// Where a release comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ReleaseSource {
+    /// The URL of a bundle.
+    Url(String),
+    /// An uploaded bundle.
+    Bundle(Bytes),
+    /// Only its version, because the nodes receive it in an image or package.
+    Version(String),
+}
+
+/// The options of a [`RolloutAction`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RolloutOptions {
+    /// Whether an update or rollback ends after staging.
+    pub dry_run: bool,
+    /// Whether to proceed if the layout cannot spare a node.
+    pub allow_downtime: bool,
+    /// Whether to skip offline nodes and the availability gates.
+    pub force: bool,
+    /// Whether the response waits until all nodes have finished staging.
+    pub wait_for_staging: bool,
+}
+
+/// The response format of a service request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceReply {
+    /// No body, as old clients expect.
+    Empty,
+    /// The result of each node.
+    PerNode,
+    /// Lists the nodes without performing the action.
+    DryRun,
 }
 
 /// Parses the options. A malformed flag is rejected, so that a dry run never becomes an update.
@@ -89,9 +149,9 @@ impl UpdateOp {
             _ => return Ok(None),
         };
         let format = match (path, query.value("type")) {
-            ("update", Some("2")) => ResponseFormat::MinioV2,
-            ("update", _) => ResponseFormat::MinioV1,
-            _ => ResponseFormat::Status,
+            ("update", Some("2")) => UpdateReply::MinioV2,
+            ("update", _) => UpdateReply::MinioV1,
+            _ => UpdateReply::Status,
         };
         let op = Self {
             action,
@@ -126,56 +186,17 @@ impl UpdateOp {
         )
     }
 
-    pub(crate) async fn handle(mut self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    /// Uses an uploaded bundle, if there is one, as the source of the release.
+    pub(crate) fn attach_bundle(&mut self, body: &Bytes) -> Result<(), S3Error> {
         if let RolloutAction::Update(source) | RolloutAction::Rollback(source) = &mut self.action
-            && !ctx.body.is_empty()
+            && !body.is_empty()
             && source
-                .replace(ReleaseSource::Bundle(ctx.body.clone()))
+                .replace(ReleaseSource::Bundle(body.clone()))
                 .is_some()
         {
             return Err(several_sources());
         }
-        if self.format == ResponseFormat::Status {
-            return json_response(&ctx.deployment.rollout(self.action, self.options).await?);
-        }
-        // MinIO's clients cannot confirm, and expect a single node to restart.
-        self.options.allow_downtime |= ctx.deployment.nodes().len() == 1;
-        let status = start_and_stage(self.action, self.options, ctx).await?;
-        let target = status.rollout.and_then(|it| it.version).unwrap_or_default();
-        let result = |node: NodeUpdateStatus| ServerUpdateResult {
-            host: node.address,
-            err: (node.from_version == target)
-                .then(|| format!("server is already running the latest version: {target}")),
-            current_version: node.from_version,
-            updated_version: target.clone(),
-        };
-        let results: Vec<_> = status.nodes.into_iter().map(result).collect();
-        match self.format {
-            ResponseFormat::MinioV1 => {
-                json_response(&results.iter().min_by_key(|it| it.err.is_some()))
-            }
-            _ => json_response(&ServerUpdateResponse {
-                dry_run: self.options.dry_run,
-                results,
-            }),
-        }
-    }
-}
-
-/// Starts a rollout for a client that does not poll its status. Fails if staging does.
-pub(crate) async fn start_and_stage(
-    action: RolloutAction,
-    mut options: RolloutOptions,
-    ctx: &AdminContext,
-) -> Result<UpdateStatus, S3Error> {
-    options.wait_for_staging = true;
-    let status = ctx.deployment.rollout(action, options).await?;
-    match status.rollout.as_ref().filter(|it| it.state == "halted") {
-        Some(it) => Err(S3Error::new(
-            ErrorCode::XMinioAdminUpdateApplyFailure,
-            it.message.clone(),
-        )),
-        None => Ok(status),
+        Ok(())
     }
 }
 

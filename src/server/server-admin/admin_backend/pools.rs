@@ -1,36 +1,45 @@
 //! Handlers for decommissioning, abandoning and rebalancing pools.
 
+use admin_api::response::{AdminResponse, empty_response, format_time, json_response};
+use admin_api::{AdminContext, invalid_argument};
 use admin_types::pools::{
     AbandonPreview, DecommissionInfo, DecommissionProgress, PoolRebalance, PoolStatus,
     RebalanceProgress, RebalanceStarted, RebalanceStatus,
 };
 use cluster_state::{Command, MigrationStats, PoolChange};
-use s3_types::{ErrorCode, S3Error};
+use s3_types::S3Error;
+use server_node::local_node::LocalNode;
+use server_node::rebalance;
 
-use crate::context::AdminContext;
-use crate::deployment::{AbandonPlan, Pool};
-use crate::response::{AdminResponse, empty_response, format_time, json_response};
+use super::ClusterAdmin;
+use super::status::Pool;
+use crate::pool_admin;
 
-pub(crate) fn list(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let pools = ctx.deployment.pools();
+pub(super) fn list(admin: &ClusterAdmin, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let pools = admin.pools();
     let pools = pools.iter().enumerate();
-    let entries = pools.map(|(index, pool)| describe(index, pool, ctx));
+    let entries = pools.map(|(index, pool)| describe(index, pool, admin, ctx));
     json_response(&entries.collect::<Vec<_>>())
 }
 
-pub(crate) fn status(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let pools = ctx.deployment.pools();
+pub(super) fn status(
+    name: &str,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let pools = admin.pools();
     let (index, pool) = find(name, &pools)?;
-    json_response(&describe(index, pool, ctx))
+    json_response(&describe(index, pool, admin, ctx))
 }
 
 /// Starts or cancels the decommissioning of a comma-separated list of pools.
-pub(crate) async fn decommission(
+pub(super) async fn decommission(
     name: &str,
     drain: bool,
+    admin: &ClusterAdmin,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let pools = ctx.deployment.pools();
+    let pools = admin.pools();
     let name = name.split(',').map(|name| find(name, &pools));
     let selected = name.map(|found| found.map(|(_, pool)| pool.number));
     let selected = selected.collect::<Result<Vec<_>, _>>()?;
@@ -42,15 +51,13 @@ pub(crate) async fn decommission(
     };
     if drain && !pools.iter().any(remains) {
         let reason = "There is no other pool to take the objects. Add a pool first.";
-        return Err(invalid(reason.to_owned()));
+        return Err(invalid_argument(reason));
     }
     for &pool in selected.iter().skip(1) {
-        let checked = ctx.deployment.check_decommission(pool, drain).await;
-        checked.map_err(invalid)?;
+        check_decommission(&admin.node, pool, drain).await?;
     }
     for pool in selected {
-        let checked = ctx.deployment.check_decommission(pool, drain).await;
-        checked.map_err(invalid)?;
+        check_decommission(&admin.node, pool, drain).await?;
         let now_ms = ctx.now.as_millis();
         let change = PoolChange::Drain {
             pool,
@@ -62,64 +69,80 @@ pub(crate) async fn decommission(
     Ok(empty_response())
 }
 
+/// Checks that decommissioning can start (`drain`) or be cancelled.
+async fn check_decommission(node: &LocalNode, pool: u16, drain: bool) -> Result<(), S3Error> {
+    let checked = if drain {
+        rebalance::check_can_drain(node, pool).await
+    } else {
+        rebalance::check_can_fill(node, pool)
+    };
+    checked.map_err(invalid_argument)
+}
+
 /// States what [`abandon`] would lose.
-pub(crate) async fn preview_abandon(
+pub(super) async fn preview_abandon(
     name: &str,
-    ctx: &AdminContext,
+    admin: &ClusterAdmin,
+    _: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let AbandonPlan { loss, .. } = plan_abandon(name, ctx).await?;
+    let pool = find(name, &admin.pools())?.1.number;
+    let plan = pool_admin::plan_abandon(&admin.node, pool).await;
+    let loss = plan.map_err(invalid_argument)?.loss;
     json_response(&AbandonPreview { loss })
 }
 
 /// Gives the slots of a lost pool to other pools. Its objects are lost permanently.
 ///
 /// Succeeds if the pool is already abandoned, because clients retry after a timeout.
-pub(crate) async fn abandon(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let pool = find(name, &ctx.deployment.pools())?.1.number;
+pub(super) async fn abandon(
+    name: &str,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let pool = find(name, &admin.pools())?.1.number;
     if ctx.state.is_abandoned(pool) {
         return Ok(empty_response());
     }
-    let AbandonPlan {
-        pool, successors, ..
-    } = plan_abandon(name, ctx).await?;
+    let plan = pool_admin::plan_abandon(&admin.node, pool).await;
+    let successors = plan.map_err(invalid_argument)?.successors;
     ctx.propose(Command::Pools(PoolChange::Abandon { pool, successors }))
         .await?;
     tracing::warn!(pool, "pool abandoned by an operator; its objects are lost");
     Ok(empty_response())
 }
 
-async fn plan_abandon(name: &str, ctx: &AdminContext) -> Result<AbandonPlan, S3Error> {
-    let pool = find(name, &ctx.deployment.pools())?.1.number;
-    ctx.deployment.plan_abandon(pool).await.map_err(invalid)
-}
-
 /// Starts redistributing objects over the pools according to their space.
-pub(crate) async fn start_rebalance(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+pub(super) async fn start_rebalance(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     ctx.propose(Command::Pools(PoolChange::Rebalance)).await?;
     let id = ctx.state.deployment.clone();
     json_response(&RebalanceStarted { id })
 }
 
 /// Pauses rebalancing. Until it resumes, keys in partly migrated slots are looked up in both pools.
-pub(crate) async fn stop_rebalance(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+pub(super) async fn stop_rebalance(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     ctx.propose(Command::Pools(PoolChange::Stop)).await?;
     Ok(empty_response())
 }
 
 /// Returns the progress of rebalancing.
-pub(crate) fn rebalance_status(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+pub(super) fn rebalance_status(
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
     let moves = &ctx.state.pools;
     let status = match moves.needs_rebalance || !moves.migrations.is_empty() {
         true if moves.is_migration_paused() => "Stopped",
         true => "Started",
         false => "Completed",
     };
-    let pools = ctx.deployment.pools();
+    let pools = admin.pools();
     let pools = pools.iter().enumerate().map(|(index, pool)| {
-        let (total, free) = pool_capacity(index, ctx);
+        let (total, free) = pool_capacity(index, admin);
         let used = total.saturating_sub(free) as f64 / total.max(1) as f64;
         let moved = moved_from(pool, ctx);
-        let left_ns = pool.time_left.unwrap_or_default().as_nanos();
+        let left_ns = pool_admin::estimate_time_left(&admin.node, pool.number)
+            .unwrap_or_default()
+            .as_nanos();
         let progress = RebalanceProgress {
             objects: moved.objects,
             versions: moved.versions,
@@ -149,16 +172,12 @@ fn moved_from(pool: &Pool, ctx: &AdminContext) -> MigrationStats {
 fn find<'a>(name: &str, pools: &'a [Pool]) -> Result<(usize, &'a Pool), S3Error> {
     let is_match = |pool: &Pool| pool.args == name || pool.number.to_string() == name;
     let found = pools.iter().enumerate().find(|(_, pool)| is_match(pool));
-    found.ok_or_else(|| invalid("There is no such pool.".to_owned()))
+    found.ok_or_else(|| invalid_argument("There is no such pool."))
 }
 
-fn invalid(reason: String) -> S3Error {
-    S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason)
-}
-
-fn describe(index: usize, pool: &Pool, ctx: &AdminContext) -> PoolStatus {
+fn describe(index: usize, pool: &Pool, admin: &ClusterAdmin, ctx: &AdminContext) -> PoolStatus {
     let (state, moved) = (&ctx.state.pools, moved_from(pool, ctx));
-    let (total, free) = pool_capacity(index, ctx);
+    let (total, free) = pool_capacity(index, admin);
     let since_ms = state.drained_since_ms.get(&pool.number).copied();
     let progress = DecommissionProgress {
         start_time: since_ms.map(format_time),
@@ -173,7 +192,7 @@ fn describe(index: usize, pool: &Pool, ctx: &AdminContext) -> PoolStatus {
     PoolStatus {
         id: pool.number,
         cmdline: pool.args.clone(),
-        summary: Some(pool.summary.clone()),
+        summary: Some(pool_admin::summarize(&admin.node, pool.number)),
         last_update: format_time(ctx.now.as_millis()),
         decommission_info: DecommissionInfo {
             total_size: total,
@@ -184,8 +203,8 @@ fn describe(index: usize, pool: &Pool, ctx: &AdminContext) -> PoolStatus {
 }
 
 /// Returns the total and free bytes of the pool's drives that report them.
-fn pool_capacity(index: usize, ctx: &AdminContext) -> (u64, u64) {
-    let nodes = ctx.deployment.nodes();
+fn pool_capacity(index: usize, admin: &ClusterAdmin) -> (u64, u64) {
+    let nodes = admin.nodes();
     let drives = nodes.iter().flat_map(|node| &node.drives);
     let drives = drives.filter(|drive| drive.position.0 == index);
     let spaces = drives.filter_map(|drive| drive.space);

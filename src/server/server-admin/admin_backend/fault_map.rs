@@ -1,0 +1,203 @@
+//! The fault-tolerance map: what still works if the given drives or nodes fail.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use admin_api::response::{AdminResponse, json_response};
+use admin_api::{AdminContext, AssumedFailures, FaultMapRequest, invalid_argument};
+use admin_types::fault_map::{FaultMap, MapDrive, MapNode, MapSet};
+use admin_types::info::{FaultTolerance, Tolerance};
+use auth::Action;
+use drive::{Drive, Status};
+use s3_types::S3Error;
+use server_node::drives::drive_handle::DriveHandle;
+use server_node::fault_tolerance;
+use server_node::local_node::all_drives;
+use types::ObjectKey;
+
+use super::ClusterAdmin;
+use super::diagnostics::records_by_drive;
+
+/// Returns the map, with the requested failures added to the actual ones.
+pub(super) async fn handle(
+    request: FaultMapRequest,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let mut map = admin.fault_map(&request.failures);
+    check_names(request.failures, &map)?;
+    if let Some((bucket, key)) = request.object {
+        mark_object(&mut map, &bucket, key, admin, ctx).await?;
+    }
+    let mut is_healthy = true;
+    for set in map.sets.iter().filter(|set| set.in_use) {
+        // Every drive stores a shard of each object, so the smallest one is the limit.
+        let usable = |bytes: fn(&MapDrive) -> u64| {
+            let reporting = set.drives.iter().filter(|drive| drive.total_bytes > 0);
+            reporting.map(bytes).min().unwrap_or(0) * set.data as u64
+        };
+        map.usable_bytes += usable(|drive| drive.total_bytes);
+        map.usable_free_bytes += usable(|drive| drive.free_bytes);
+        is_healthy &= set
+            .drives
+            .iter()
+            .all(|it| it.state == "online" && !it.assumed_failed);
+    }
+    let (status, summary) = summarize(map.tolerance, is_healthy);
+    json_response(&FaultMap {
+        status: status.to_owned(),
+        summary,
+        // The summary says which writes fail: without Raft, objects can often still be written.
+        warnings: admin.warnings(""),
+        state_age_secs: admin.node.cluster_state.staleness().as_secs(),
+        ..map
+    })
+}
+
+impl ClusterAdmin {
+    fn fault_map(&self, failures: &AssumedFailures) -> FaultMap {
+        let node = &self.node;
+        let is_failed = |handle: &DriveHandle| {
+            failures.nodes.contains(&self.address(handle.node()))
+                || failures.drives.contains(&self.drive_name(handle))
+        };
+        let nodes = self.map_nodes(failures);
+        let stops_node = nodes.iter().any(|it| it.online && it.assumed_failed);
+        let (tolerance, by_set) = fault_tolerance::simulate(node, &is_failed, stops_node);
+        let space: BTreeMap<_, _> = all_drives(&node.topology, node.admin_client.as_ref())
+            .iter()
+            .map(|it| ((it.pool, it.set, it.index), (it.total, it.free)))
+            .collect();
+        let describe_drive = |handle: &Arc<DriveHandle>| {
+            let (at, state) = (handle.identity(), state_name(&handle.status()));
+            let space = space.get(&(at.pool, at.set, at.drive_index)).copied();
+            let (total_bytes, free_bytes) =
+                space.filter(|_| state != "offline").unwrap_or_default();
+            MapDrive {
+                id: self.drive_name(handle),
+                node: self.address(handle.node()),
+                path: handle.path().display().to_string(),
+                state: state.to_owned(),
+                assumed_failed: is_failed(handle),
+                total_bytes,
+                free_bytes,
+                holds_object: None,
+            }
+        };
+        let sets = node.topology.sets.iter().zip(by_set);
+        let sets = sets.map(|(set, tolerance)| MapSet {
+            pool: set.id.0,
+            set: set.id.1,
+            data: node.classes(set).standard.data(),
+            parity: node.classes(set).standard.parity(),
+            in_use: node.store.is_pool_in_use(set.id.0),
+            read: tolerance.read,
+            write: tolerance.write,
+            drives: set.drives.iter().map(describe_drive).collect(),
+        });
+        FaultMap {
+            tolerance,
+            nodes,
+            sets: sets.collect(),
+            ..FaultMap::default()
+        }
+    }
+
+    fn map_nodes(&self, failures: &AssumedFailures) -> Vec<MapNode> {
+        let live = self.live_nodes();
+        let voters = self.node.cluster_state.voters();
+        let leader = self.node.cluster_state.leader();
+        let nodes = self.addresses().into_iter().map(|(node, address)| {
+            let online = live.contains_key(&node);
+            MapNode {
+                online,
+                voter: voters.contains(&node.as_u64()),
+                leader: online && leader == Some(node.as_u64()),
+                assumed_failed: failures.nodes.contains(&address),
+                address,
+            }
+        });
+        nodes.collect()
+    }
+}
+
+fn state_name(status: &Status) -> &'static str {
+    match status {
+        Status::Online => "online",
+        Status::Rebuilding => "healing",
+        Status::ReadOnly => "readOnly",
+        Status::Full => "full",
+        Status::Offline(_) => "offline",
+    }
+}
+
+/// Rejects unknown names, because a misspelled one would make a failure look harmless.
+fn check_names(mut failures: AssumedFailures, map: &FaultMap) -> Result<(), S3Error> {
+    for drive in map.sets.iter().flat_map(|set| &set.drives) {
+        failures.nodes.remove(&drive.node);
+        failures.drives.remove(&drive.id);
+    }
+    match failures.nodes.first().or(failures.drives.first()) {
+        None => Ok(()),
+        Some(name) => Err(invalid_argument(format!(
+            "There is no node or drive {name}. Use a name from `admin fault-tolerance`."
+        ))),
+    }
+}
+
+async fn mark_object(
+    map: &mut FaultMap,
+    bucket: &str,
+    key: ObjectKey,
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
+    ctx.authorize(Action::InspectData)?;
+    let found = records_by_drive(bucket, &key, admin, ctx).await?;
+    for drive in map.sets.iter_mut().flat_map(|set| &mut set.drives) {
+        if let Some(Ok(records)) = found.get(&drive.id) {
+            drive.holds_object = Some(!records.is_empty());
+        }
+    }
+    Ok(())
+}
+
+/// Returns the status, and a sentence with the failures that every kind of request tolerates.
+fn summarize(tolerance: FaultTolerance, is_healthy: bool) -> (&'static str, String) {
+    let (status, summary) = match (tolerance.read, tolerance.write, tolerance.cluster_state) {
+        (None, None, _) => (
+            "unavailable",
+            "Some or all objects cannot be read or written.",
+        ),
+        (None, Some(_), _) => (
+            "unavailable",
+            "Some objects cannot be read. Writes still work.",
+        ),
+        (Some(_), None, _) => (
+            "readOnly",
+            "Objects can be read, but some or all writes fail.",
+        ),
+        (Some(_), Some(_), None) => (
+            "degraded",
+            "Objects are available, but buckets, users and settings cannot be changed.",
+        ),
+        (Some(read), Some(write), Some(raft)) => {
+            let least = Tolerance {
+                drives: read.drives.min(write.drives).min(raft.drives),
+                nodes: read.nodes.min(write.nodes).min(raft.nodes),
+            };
+            let status = if is_healthy { "healthy" } else { "degraded" };
+            return (status, describe_margin(least));
+        }
+    };
+    (status, summary.to_owned())
+}
+
+fn describe_margin(Tolerance { drives, nodes }: Tolerance) -> String {
+    let [drives_s, nodes_s] = [drives, nodes].map(|count| if count == 1 { "" } else { "s" });
+    match (drives, nodes) {
+        (0, _) => "The next drive failure can interrupt service.".to_owned(),
+        (_, 0) => format!("Can lose {drives} more drive{drives_s}."),
+        _ => format!("Can lose {drives} more drive{drives_s} or {nodes} node{nodes_s}."),
+    }
+}
