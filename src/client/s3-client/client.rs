@@ -19,6 +19,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use sha2::{Digest, Sha256};
+use support::Backoff;
 use tokio::time::sleep;
 use types::Timestamp;
 
@@ -38,7 +39,7 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_ATTEMPTS: u32 = 6;
 /// Maximum number of bytes allocated for a response body before it arrives.
 const MAX_BODY_PREALLOC: usize = 64 << 20;
-const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::MAX);
 /// The signing region for servers without a configured region.
 const DEFAULT_REGION: &str = "us-east-1";
 const AWS_DOMAIN: &str = "amazonaws.com";
@@ -343,13 +344,13 @@ impl S3Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = BACKOFF;
         for _ in 1..self.max_attempts() {
             match attempt().await {
                 Err(error) if error.is_retryable() => {}
                 result => return result,
             }
-            backoff = self.back_off(backoff).await;
+            sleep(backoff.next_delay()).await;
         }
         attempt().await
     }
@@ -364,7 +365,8 @@ impl S3Client {
     }
 
     async fn send_with_retries(&self, request: &ApiRequest, read: Read) -> Result<Reply, Error> {
-        let (mut attempts, mut backoff) = (1, INITIAL_BACKOFF);
+        let mut attempts = 1;
+        let mut backoff = BACKOFF;
         let mut redirected = false;
         loop {
             let region = self.region(&request.bucket);
@@ -382,7 +384,8 @@ impl S3Client {
                     if !retryable || attempts >= self.max_attempts() {
                         return Err(error.0);
                     }
-                    (attempts, backoff) = (attempts + 1, self.back_off(backoff).await);
+                    attempts += 1;
+                    sleep(backoff.next_delay()).await;
                     continue;
                 }
             };
@@ -395,7 +398,8 @@ impl S3Client {
             if !failure.is_retryable() || attempts >= self.max_attempts() {
                 return Err(failure);
             }
-            (attempts, backoff) = (attempts + 1, self.back_off(backoff).await);
+            attempts += 1;
+            sleep(backoff.next_delay()).await;
         }
     }
 
@@ -433,12 +437,6 @@ impl S3Client {
                 _ => return Err(Error::Api(Box::new(api_error))),
             }
         }
-    }
-
-    /// Sleeps for `backoff` and returns the next delay.
-    async fn back_off(&self, backoff: Duration) -> Duration {
-        sleep(backoff).await;
-        backoff * 2
     }
 
     /// Returns the correct region if the request was signed for the wrong one.

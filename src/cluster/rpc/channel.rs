@@ -16,6 +16,7 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use proto::drive_client::DriveClient;
 use rustls_pki_types::ServerName;
+use support::Backoff;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -196,7 +197,7 @@ async fn reconnect_loop(
     state: watch::Sender<State>,
     traffic: Arc<TrafficCounters>,
 ) {
-    let mut backoff = BACKOFF_MIN;
+    let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     let mismatches = MismatchLogger::default();
     loop {
         let attempt = async {
@@ -207,7 +208,7 @@ async fn reconnect_loop(
             Ok(Ok((sender, connection))) => {
                 tracing::debug!(address = endpoint.address, ?class, "connected");
                 state.send_replace(State::Up(sender));
-                backoff = BACKOFF_MIN;
+                backoff.reset();
                 let connected_at = Instant::now();
                 let retry_lookup = async {
                     while resolver.is_failing.load(Ordering::Relaxed) {
@@ -246,8 +247,7 @@ async fn reconnect_loop(
         );
         traffic.record_connect_failure();
         state.send_replace(State::Down(reason.into()));
-        sleep(backoff).await;
-        backoff = (backoff * 2).min(BACKOFF_MAX);
+        sleep(backoff.next_delay()).await;
     }
 }
 

@@ -13,6 +13,7 @@ use s3_client::{
 use s3_types::{
     Checksum, ChecksumAlgorithm, Checksummer, ObjectChecksum, TagSet, TagTarget, composite_checksum,
 };
+use support::Backoff;
 use tokio::sync::OnceCell;
 use tokio::time::sleep;
 use types::Etag;
@@ -23,8 +24,9 @@ use super::diff::{
 };
 use crate::report::{FindingKind, Reporter};
 
-/// The delays, in milliseconds, before a version is sent again to the deployment that has deleted it.
-const RESTORE_DELAYS_MS: [u64; 7] = [250, 500, 1000, 2000, 4000, 8000, 16_000];
+/// The delays before a version is sent again to the deployment that has deleted it.
+const RESTORE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(16));
+const RESTORE_RETRIES_MAX: u32 = 7;
 /// Larger versions are described with HEAD, because their data is then read in ranges.
 const SINGLE_READ_LEN_MAX: u64 = 5 << 30;
 /// How far this host's clock may be behind that of the source, in milliseconds.
@@ -154,13 +156,13 @@ impl KeyPair<'_> {
         if let Some(stale) = stale.filter(|it| !is_replaced(it)) {
             self.remove(stale).await?;
         }
-        let mut delays = RESTORE_DELAYS_MS.into_iter();
+        let mut retries = 0;
         while let Err(error) = self.copy(listed, rank).await {
-            let delay = delays
-                .next()
-                .filter(|_| error.code() == "OperationAborted")
-                .ok_or(error)?;
-            sleep(Duration::from_millis(delay)).await;
+            if error.code() != "OperationAborted" || retries == RESTORE_RETRIES_MAX {
+                return Err(error);
+            }
+            sleep(RESTORE_BACKOFF.delay_after(retries)).await;
+            retries += 1;
         }
         self.copier.reporter.count(|it| it.versions_copied += 1);
         Ok(())

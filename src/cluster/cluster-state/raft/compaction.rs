@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::LogIdOptionExt;
+use support::Backoff;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Raft, StateMachine};
@@ -26,8 +27,7 @@ const ENTRY_OVERHEAD: usize = 256;
 /// Log bytes that justify a snapshot even if there are few entries.
 const LARGE_LOG_LEN: usize = 32 << 20;
 /// The pause after a failed snapshot. It doubles with each further failure.
-const RETRY_MIN: Duration = Duration::from_secs(1);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// Bytes by which tenants can grow the log while snapshots fail. They come out of the reserve of
 /// full drives, which may have only 4 MiB of log left (decision 0061). Changes that take access
 /// away may use twice as much.
@@ -51,8 +51,8 @@ pub(super) struct Schedule {
     /// Size of the entries applied since the last snapshot.
     log_len: usize,
     is_building: bool,
-    /// After a failure: the current pause, and when it ends.
-    retry: Option<(Duration, Instant)>,
+    /// After a failure: the number of consecutive failures, and when the pause ends.
+    retry: Option<(u32, Instant)>,
     /// The value of `log_len` at the first failure since the last stored snapshot.
     log_len_at_failure: Option<usize>,
 }
@@ -144,13 +144,14 @@ impl StateMachine {
     /// Logs and counts a failure. Returns when to try again.
     fn record_failure(&self, error: &Error) -> Instant {
         let retry = self.schedule.borrow().retry;
-        let pause = retry.map_or(RETRY_MIN, |(pause, _)| RETRY_MAX.min(2 * pause));
+        let failures = retry.map_or(0, |(failures, _)| failures);
+        let pause = BACKOFF.delay_after(failures);
         let retry_at = Instant::now() + pause;
         if !matches!(error, Error::Closed) {
             tracing::error!(%error, retry_in = ?pause, "failed to store a cluster state snapshot");
             self.schedule.send_modify(|schedule| {
                 schedule.stats.failures += 1;
-                schedule.retry = Some((pause, retry_at));
+                schedule.retry = Some((failures + 1, retry_at));
                 schedule.log_len_at_failure.get_or_insert(schedule.log_len);
             });
         }

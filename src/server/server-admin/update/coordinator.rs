@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use rollout::{Observation, Rollout, RolloutState, Status};
+use support::Backoff;
 use tokio::time::{Instant, sleep};
 
 use crate::update::Updater;
@@ -22,7 +23,8 @@ impl Updater {
         let time_limit = self.config.update.trial_timeout().saturating_add(shutdown);
         // The revision for which the time limit is running, and since when. A new leader starts over.
         let mut waiting: Option<(u64, Instant)> = None;
-        let (mut cleanup_at, mut cleanup_delay) = (Instant::now(), CLEANUP_RETRY_DELAY);
+        let mut cleanup_at = Instant::now();
+        let mut cleanup_backoff = Backoff::new(CLEANUP_RETRY_DELAY, Duration::MAX);
         loop {
             self.wait_for(|it| {
                 it.current.as_ref().is_some_and(Rollout::is_in_progress) || has_probe_bucket()
@@ -39,15 +41,14 @@ impl Updater {
                 && cleanup_at <= Instant::now()
             {
                 match self.remove_probe_bucket().await {
-                    Ok(()) => cleanup_delay = CLEANUP_RETRY_DELAY,
+                    Ok(()) => cleanup_backoff.reset(),
                     Err(error) => {
                         tracing::warn!(
                             bucket,
                             error,
                             "failed to remove the probe bucket; will retry"
                         );
-                        (cleanup_at, cleanup_delay) =
-                            (Instant::now() + cleanup_delay, cleanup_delay * 2);
+                        cleanup_at = Instant::now() + cleanup_backoff.next_delay();
                     }
                 }
             }

@@ -11,6 +11,7 @@ use challenges::Challenges;
 use order::{Error, order};
 use server_config::AcmeConfig;
 use server_host::certs::files::{CertPair, FileMode, write_atomic};
+use support::Backoff;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -52,16 +53,15 @@ impl Renewer {
 
     /// Renews the certificate whenever it is due, and signals `renewed` each time. Never returns.
     pub(super) async fn run(self: Arc<Self>, renewed: Arc<Notify>) {
-        let mut retry = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, SLEEP_MAX);
         loop {
             let pause = match self.renew_if_due(&renewed).await {
                 Ok(due_in) => {
-                    retry = INITIAL_BACKOFF;
+                    backoff.reset();
                     due_in.min(SLEEP_MAX)
                 }
                 Err(error) => {
-                    let pause = retry;
-                    retry = SLEEP_MAX.min(retry * 2);
+                    let pause = backoff.next_delay();
                     tracing::error!(%error, retry_s = pause.as_secs(), "failed to obtain a certificate from the ACME server");
                     pause
                 }

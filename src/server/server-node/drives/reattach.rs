@@ -14,6 +14,7 @@ use drive::{Drive, Identity, LocalDrive, Options, PathState, RebuildState, Statu
 use server_host::fs_check::unsupported_fs;
 use server_host::shutdown::ServiceControl;
 use store::Store;
+use support::Backoff;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval};
@@ -102,30 +103,29 @@ pub(crate) struct ProbeState {
     was_blank: bool,
     /// A replacement that was formatted but is not attached yet.
     formatted: Option<Identity>,
-    backoff: Backoff,
+    backoff: RetrySchedule,
     /// Separate, so that a replacement does not inherit the backoff of the failed drive.
-    format_backoff: Backoff,
+    format_backoff: RetrySchedule,
 }
 
 /// Exponential backoff for a failing or flapping drive.
 #[derive(Default)]
-struct Backoff {
-    delay: Option<Duration>,
+struct RetrySchedule {
+    failures: u32,
     not_before: Option<Instant>,
     attached_at: Option<Instant>,
 }
 
-impl Backoff {
+impl RetrySchedule {
     fn has_elapsed(&self, now: Instant) -> bool {
         self.not_before.is_none_or(|until| now >= until)
     }
 
     /// Doubles the delay, up to [`BACKOFF_MAX`].
     fn record_failure(&mut self, now: Instant) {
-        let delay = self
-            .delay
-            .map_or(BACKOFF_MIN, |delay| (2 * delay).min(BACKOFF_MAX));
-        (self.delay, self.not_before) = (Some(delay), Some(now + delay));
+        let delay = Backoff::new(BACKOFF_MIN, BACKOFF_MAX).delay_after(self.failures);
+        self.failures = self.failures.saturating_add(1);
+        self.not_before = Some(now + delay);
     }
 
     fn record_attach(&mut self, now: Instant) {

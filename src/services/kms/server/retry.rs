@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use crypto::KeyEncryptionKey;
+use support::Backoff;
 use tokio::time::{sleep, timeout};
 
 use super::{GeneratedKey, KeyName, KeyServer, ServerConfig, VendorApi};
@@ -12,10 +13,11 @@ use crate::zeroizing::ZeroizingFuture;
 
 /// Time limit of a whole call, including logins and retries.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Delays before the retries of a read-only call.
-const BACKOFF: &[Duration] = &[Duration::from_millis(50), Duration::from_millis(250)];
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(200));
+/// Maximum number of retries of a read-only call.
+const READ_RETRIES: u32 = 2;
 /// Mutations are not retried, because one that got no response may have succeeded.
-const NO_RETRY: &[Duration] = &[];
+const NO_RETRY: u32 = 0;
 
 /// Implements [`KeyServer`] on top of a [`VendorApi`].
 pub(super) struct RetryingClient {
@@ -46,12 +48,12 @@ impl KeyServer for RetryingClient {
 
     async fn canonical_name(&self, name: &str) -> Result<String, Error> {
         let name = self.parse_name(name)?;
-        with_retries(BACKOFF, || self.api.canonical_name(name)).await
+        with_retries(READ_RETRIES, || self.api.canonical_name(name)).await
     }
 
     async fn generate(&self, name: &str, context: &[u8]) -> Result<GeneratedKey, Error> {
         let name = self.parse_name(name)?;
-        with_retries(BACKOFF, || self.api.generate(name, context)).await
+        with_retries(READ_RETRIES, || self.api.generate(name, context)).await
     }
 
     async fn decrypt(
@@ -61,7 +63,7 @@ impl KeyServer for RetryingClient {
         context: &[u8],
     ) -> Result<KeyEncryptionKey, Error> {
         let name = self.parse_name(name)?;
-        with_retries(BACKOFF, || self.api.decrypt(name, wrapped, context)).await
+        with_retries(READ_RETRIES, || self.api.decrypt(name, wrapped, context)).await
     }
 
     async fn create(&self, name: &str) -> Result<(), Error> {
@@ -76,26 +78,30 @@ impl KeyServer for RetryingClient {
     }
 
     async fn list(&self) -> Result<Vec<String>, Error> {
-        let mut names = with_retries(BACKOFF, || self.api.list()).await?;
+        let mut names = with_retries(READ_RETRIES, || self.api.list()).await?;
         names.retain(|name| self.parse_name(name).is_ok());
         names.sort();
         Ok(names)
     }
 }
 
-async fn with_retries<T, F>(delays: &[Duration], attempt: impl Fn() -> F + Sync) -> Result<T, Error>
+async fn with_retries<T, F>(retries_max: u32, attempt: impl Fn() -> F + Sync) -> Result<T, Error>
 where
     T: Send,
     F: Future<Output = Result<T, Error>> + Send,
 {
     let attempts = async {
-        let (mut delays, mut was_denied) = (delays.iter(), false);
+        let mut retries = 0;
+        let mut was_denied = false;
         loop {
             match attempt().await {
                 // Retry once: a rejected token has been invalidated, so the next attempt logs in
                 // again.
                 Err(Error::Denied(_)) if !was_denied => was_denied = true,
-                Err(error @ Error::Unavailable(_)) => sleep(*delays.next().ok_or(error)?).await,
+                Err(Error::Unavailable(_)) if retries < retries_max => {
+                    sleep(BACKOFF.delay_after(retries)).await;
+                    retries += 1;
+                }
                 outcome => return outcome,
             }
         }

@@ -519,7 +519,7 @@ fn classifies_directory_contents() {
 #[test]
 fn flapping_drive_backs_off_exponentially() {
     let mut now = Instant::now();
-    let mut backoff = Backoff::default();
+    let mut backoff = RetrySchedule::default();
     backoff.record_detach(now);
     assert!(backoff.has_elapsed(now), "the first time");
     let mut delays = Vec::new();
@@ -540,5 +540,5 @@ fn flapping_drive_backs_off_exponentially() {
         "the backoff must reset"
     );
     backoff.record_failure(now);
-    assert_eq!(backoff.delay, Some(BACKOFF_MIN));
+    assert_eq!(backoff.not_before, Some(now + BACKOFF_MIN));
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{QueueEntryId, QueueEntryKind};
+use support::Backoff;
 use tokio::time::Instant;
 use types::{Slot, Timestamp};
 
@@ -15,12 +16,10 @@ use crate::set::backlog::owners::{OwnerCounts, RoundRobin};
 
 /// The total size of the bodies that stay in memory. Others are read from a drive for delivery.
 const CACHED_BYTES_MAX: usize = 16 << 20;
-/// The first and the longest pause after a target was unavailable.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The first and the longest delay before a failed entry is retried.
-const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// The pauses while a target is unavailable.
+const PAUSE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
+/// The delays before a failed entry is retried.
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
 /// The minimum time between two log lines about entries that did not fit.
 const OVERFLOW_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How often a target must refuse an entry under one lease before it becomes a dead letter.
@@ -69,14 +68,15 @@ struct OverflowMarker {
 /// The pause of a target that is unavailable.
 #[derive(Clone, Copy)]
 struct Pause {
-    length: Duration,
+    /// How many calls have probed the target since it became unavailable.
+    probes: u32,
     until: Instant,
 }
 
 impl Pause {
-    fn new(length: Duration, now: Instant) -> Self {
-        let until = now + length;
-        Self { length, until }
+    fn new(probes: u32, now: Instant) -> Self {
+        let until = now + PAUSE_BACKOFF.delay_after(probes);
+        Self { probes, until }
     }
 }
 
@@ -306,7 +306,7 @@ impl TargetBacklog {
         }
         self.calls += 1;
         // This call probes the target. The pause continues until a delivery succeeds.
-        let longer = |pause: Pause| Pause::new((pause.length * 2).min(PAUSE_MAX), now);
+        let longer = |pause: Pause| Pause::new(pause.probes.saturating_add(1), now);
         self.pause = self.pause.map(longer);
         Some(batch)
     }
@@ -337,17 +337,16 @@ impl TargetBacklog {
             self.finish(id);
             return false;
         };
-        let delay = RETRY_DELAY_MIN * (1 << entry.attempts.min(16));
+        let delay = RETRY_BACKOFF.delay_after(entry.attempts);
         entry.attempts = entry.attempts.saturating_add(1);
-        self.delayed
-            .insert((now + delay.min(RETRY_DELAY_MAX), key_of(id)));
+        self.delayed.insert((now + delay, key_of(id)));
         entry.attempts == 1
     }
 
     /// Pauses or resumes all deliveries. Returns whether the target's availability changed.
     pub(crate) fn set_available(&mut self, is_available: bool, now: Instant) -> bool {
         let was_available = self.pause.is_none();
-        let pause = self.pause.unwrap_or(Pause::new(PAUSE_MIN, now));
+        let pause = self.pause.unwrap_or(Pause::new(0, now));
         self.pause = (!is_available).then_some(pause);
         was_available != is_available
     }
