@@ -8,7 +8,8 @@ use std::process::ExitCode;
 
 use clap::{Arg, CommandFactory, FromArgMatches};
 use parking_lot::Mutex;
-use s3_client::{RateLimiter, TlsVerification, TransportOptions};
+use s3_client::{TlsVerification, TransportOptions};
+use support::RateLimiter;
 use tokio::runtime::Runtime;
 
 use crate::commands::{Cli, GlobalArgs};

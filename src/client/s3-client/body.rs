@@ -8,16 +8,17 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
 use indicatif::ProgressBar;
 use parking_lot::Mutex;
-use tokio::time::{Instant, Sleep, sleep, timeout};
+use support::RateLimiter;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::{TransportOptions, root_cause};
-use crate::rate_limit::RateLimiter;
 use crate::request::ApiRequest;
 
 /// Bytes per frame under a rate limit or with a progress bar, which then move smoothly.
@@ -71,7 +72,7 @@ pub(crate) struct RequestBody {
     remaining: u64,
     limiter: Option<RateLimiter>,
     /// Completes when the rate limit allows the next frame.
-    delay: Option<Pin<Box<Sleep>>>,
+    delay: Option<BoxFuture<'static, ()>>,
     progress: Option<ProgressBar>,
     activity: Arc<Activity>,
 }

@@ -19,14 +19,13 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use sha2::{Digest, Sha256};
-use support::Backoff;
+use support::{Backoff, RateLimiter};
 use tokio::time::sleep;
 use types::Timestamp;
 
 use crate::body::{ByteStream, RequestBody, response_stream};
 use crate::error::{ApiError, Error};
 use crate::json_lines::JsonLines;
-use crate::rate_limit::RateLimiter;
 use crate::request::{ApiRequest, ApiResponse, MAX_XML_LEN};
 use crate::resolver::{HostOverride, Resolver};
 use crate::responder::Responder;

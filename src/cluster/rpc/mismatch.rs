@@ -1,22 +1,19 @@
 //! Logs handshake failures that are caused by misconfiguration, which retries cannot fix.
 
 use std::io;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustls::Error::{AlertReceived, InvalidCertificate};
 use rustls::{AlertDescription, CertificateError};
+use support::LogLimiter;
 use tokio::time::Instant;
 
 use crate::join::JoinError;
 
-/// Minimum interval between warnings. Nodes retry every second.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
-
 /// A rate-limited logger for mismatched certificates and credentials.
 #[derive(Default)]
 pub struct MismatchLogger {
-    last_logged: Mutex<Option<Instant>>,
+    limiter: Mutex<LogLimiter>,
 }
 
 impl MismatchLogger {
@@ -42,12 +39,7 @@ impl MismatchLogger {
 
     /// Returns whether a warning may be logged now, and if so restarts the interval.
     fn is_due(&self) -> bool {
-        let mut last_logged = self.last_logged.lock();
-        let is_due = last_logged.is_none_or(|last_logged| last_logged.elapsed() >= LOG_INTERVAL);
-        if is_due {
-            *last_logged = Some(Instant::now());
-        }
-        is_due
+        self.limiter.lock().admit(Instant::now()).is_some()
     }
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use admin_types::tenants::CallerClass;
 use parking_lot::Mutex;
+use support::LogLimiter;
 use tokio::time::{Instant, sleep};
 
 use crate::allocator::{Account, Budget};
@@ -21,8 +22,6 @@ const UNAUTHENTICATED_CONNECTIONS_MIN: usize = 512;
 const UNAUTHENTICATED_CONNECTIONS_PER_SLOT: usize = 2;
 /// How often to retry while no connection can be evicted.
 const EVICTION_RETRY_INTERVAL: Duration = Duration::from_millis(2);
-/// The shortest time between two log lines about the same limit.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// How much of a limited resource is in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,7 +37,7 @@ pub struct Occupancy {
 #[derive(Debug, Default)]
 struct Rejections {
     total: u64,
-    last_logged: Option<Instant>,
+    log_limiter: LogLimiter,
 }
 
 /// The limits of one node, and their current use.
@@ -169,11 +168,7 @@ impl AdmissionControl {
         let mut all = self.rejections.lock();
         let rejections = all.entry(limit).or_default();
         rejections.total += 1;
-        if rejections
-            .last_logged
-            .is_none_or(|at| at.elapsed() >= LOG_INTERVAL)
-        {
-            rejections.last_logged = Some(Instant::now());
+        if rejections.log_limiter.admit(Instant::now()).is_some() {
             let total = rejections.total;
             drop(all);
             tracing::warn!(

@@ -43,7 +43,6 @@ mod status;
 mod task;
 #[cfg(test)]
 mod tests;
-mod throttle;
 
 pub use backlog::BacklogFilter;
 pub use counters::{NodeReport, TargetReport};

@@ -11,6 +11,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use s3_client::{ByteStream, RemoteKey};
 use store::{Receipt, Store, StoredVersion};
+use support::RateLimiter;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 use types::{BucketId, ByteRange, ObjectKey, VersionId};
@@ -18,7 +19,6 @@ use types::{BucketId, ByteRange, ObjectKey, VersionId};
 use crate::counters::Counters;
 use crate::export::{Plaintext, VersionDecryptor};
 use crate::remote::Remote;
-use crate::throttle::Throttle;
 
 /// The services of the node that replication uses.
 pub(crate) struct Services {
@@ -28,7 +28,7 @@ pub(crate) struct Services {
     /// The node's address.
     pub(crate) node: String,
     /// The bandwidth limit that all buckets share on their way to the standby.
-    pub(crate) standby_throttle: Arc<Throttle>,
+    pub(crate) standby_throttle: RateLimiter,
     /// One permit per bucket that may be scanned for the standby at a time.
     pub(crate) standby_scans: Semaphore,
     /// The same for health checks.
@@ -39,7 +39,7 @@ pub(crate) struct Services {
 /// The state of a link that survives changes of the target's settings.
 #[derive(Default)]
 pub(crate) struct Meter {
-    pub(crate) throttle: Arc<Throttle>,
+    pub(crate) throttle: RateLimiter,
     pub(crate) counters: Mutex<Counters>,
 }
 
@@ -142,7 +142,12 @@ impl Link {
         plaintext: &Plaintext,
         Range { start, end }: Range<u64>,
     ) -> BoxFuture<'a, Result<ByteStream, s3_client::Error>> {
-        let (meter, chunk_len) = (Arc::clone(&self.meter), self.meter.throttle.chunk_len());
+        let meter = Arc::clone(&self.meter);
+        // Chunks take 50 ms each, so that no connection idles for long.
+        let limit = meter.throttle.limit().unwrap_or(u64::MAX);
+        let chunk_len = usize::try_from(limit / 20)
+            .unwrap_or(usize::MAX)
+            .max(1 << 10);
         let split = move |mut bytes: bytes::Bytes| {
             let next =
                 move || (!bytes.is_empty()).then(|| bytes.split_to(chunk_len.min(bytes.len())));
@@ -151,7 +156,7 @@ impl Link {
         let admit = move |chunk: bytes::Bytes| {
             let meter = Arc::clone(&meter);
             async move {
-                meter.throttle.admit(chunk.len()).await;
+                meter.throttle.acquire(chunk.len()).await;
                 meter.counters.lock().record_traffic(chunk.len());
                 Ok(chunk)
             }

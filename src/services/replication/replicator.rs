@@ -19,6 +19,7 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use s3_types::S3Error;
 use store::{Store, TargetId};
+use support::RateLimiter;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
@@ -115,7 +116,7 @@ impl Replicator {
                 cluster_state: config.cluster_state,
                 decryptor: config.decryptor,
                 node: config.node,
-                standby_throttle: Arc::default(),
+                standby_throttle: RateLimiter::default(),
                 standby_scans: Semaphore::new(STANDBY_SCANS_MAX),
                 standby_checks: Semaphore::new(STANDBY_CHECKS_MAX),
                 admission: config.admission,
@@ -238,7 +239,7 @@ impl Replicator {
             meter: match previous {
                 Some(previous) => Arc::clone(&previous.link.meter),
                 None if target.is_standby() => Arc::new(Meter {
-                    throttle: Arc::clone(&self.services.standby_throttle),
+                    throttle: self.services.standby_throttle.clone(),
                     ..Meter::default()
                 }),
                 None => Arc::default(),

@@ -25,12 +25,13 @@ use s3_types::{ErrorCode, S3Error};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+use support::LogLimiter;
 use tokio::time::Instant;
 use types::Timestamp;
 
 use self::cache::RefreshingCache;
 use self::code_flow::CodeFlowMetadata;
-use self::errors::{LogLimiter, describe_response, sanitize};
+use self::errors::{describe_response, new_log_limiter, sanitize};
 use self::token::{Jwk, Token};
 use crate::outbound::fetch;
 use crate::providers::ROLE_ARN_PREFIX;
@@ -140,7 +141,7 @@ impl OidcProvider {
             config,
             tls,
             cache: OnceLock::new(),
-            log_limiter: Mutex::default(),
+            log_limiter: Mutex::new(new_log_limiter()),
         }
     }
 

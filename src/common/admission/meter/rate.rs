@@ -3,6 +3,8 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use support::TokenBucket;
+
 /// The time constant of the moving average, in seconds.
 const AVERAGE_SECS: f64 = 5.0;
 
@@ -13,8 +15,7 @@ pub(super) struct Rate {
     pub(super) limit: Option<NonZeroU64>,
     /// The recent rates of the other nodes that serve the subject.
     pub(super) peers: Vec<f64>,
-    /// The tokens that are missing from a full bucket. Transfers may overdraw it.
-    spent: f64,
+    bucket: TokenBucket,
     unsampled: f64,
     latest: f64,
     pub(super) average: f64,
@@ -24,7 +25,7 @@ impl Rate {
     /// Changes the limit. What was spent under another one is forgiven.
     pub(super) fn set_limit(&mut self, limit: Option<NonZeroU64>) {
         if std::mem::replace(&mut self.limit, limit) != limit {
-            self.spent = 0.0;
+            self.bucket = TokenBucket::default();
         }
     }
 
@@ -40,24 +41,22 @@ impl Rate {
     }
 
     pub(super) fn refill(&mut self, elapsed: Duration) {
-        let refilled = self
-            .share()
-            .map_or(self.spent, |share| share * elapsed.as_secs_f64());
-        self.spent = (self.spent - refilled).max(0.0);
+        if let Some(share) = self.share() {
+            self.bucket.refill(share, elapsed);
+        }
     }
 
     /// Returns how long it takes until the bucket holds `amount`.
     pub(super) fn delay(&self, amount: f64) -> Duration {
         self.share().map_or(Duration::ZERO, |share| {
-            let missing = self.spent + amount - share.max(1.0);
-            Duration::try_from_secs_f64(missing / share).unwrap_or_default()
+            self.bucket.delay(share, share.max(1.0), amount)
         })
     }
 
     pub(super) fn spend(&mut self, amount: f64) {
         self.unsampled += amount;
         if self.limit.is_some() {
-            self.spent += amount;
+            self.bucket.spend(amount);
         }
     }
 

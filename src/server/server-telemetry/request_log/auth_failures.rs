@@ -17,9 +17,9 @@ use iam::{ExternalLogin, RequestInfo};
 use parking_lot::Mutex;
 use rpc::JoinError;
 use s3_types::ErrorCode;
-use server_host::clock_ms;
 use server_http::listen::VerifiedClient;
-use tokio::time::{sleep, timeout};
+use support::LogLimiter;
+use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::server::TlsStream;
 
 use super::throttle::Throttle;
@@ -45,12 +45,20 @@ pub struct AuthFailures {
     throttle: Throttle,
 }
 
-#[derive(Default)]
 struct Counts {
     by_reason: BTreeMap<&'static str, u64>,
     delayed: u64,
-    second: u64,
-    in_second: u32,
+    log_limiter: LogLimiter,
+}
+
+impl Default for Counts {
+    fn default() -> Self {
+        Self {
+            by_reason: BTreeMap::new(),
+            delayed: 0,
+            log_limiter: LogLimiter::new(LOG_LINES_PER_SECOND, Duration::from_secs(1)),
+        }
+    }
 }
 
 /// A request whose credentials, if it has any, may be verified now.
@@ -114,7 +122,7 @@ impl AuthFailures {
 
     fn record(&self, from: IpAddr, reason: &'static str, name: &str, cost: Duration) {
         self.throttle.charge(from, cost);
-        if self.counts.lock().add(reason, clock_ms() / 1000) <= LOG_LINES_PER_SECOND {
+        if self.counts.lock().add(reason) {
             // The attacker-controlled name is logged last, where it cannot be mistaken for the
             // address.
             let name: String = name.chars().take(NAME_LEN_MAX).collect();
@@ -198,21 +206,15 @@ fn may_have_credentials<B>(request: &Request<B>) -> bool {
 }
 
 impl Counts {
-    /// Counts a failure, and returns the number of failures in the current second.
-    fn add(&mut self, reason: &'static str, second: u64) -> u32 {
+    /// Counts a failure, and returns whether it may be logged.
+    fn add(&mut self, reason: &'static str) -> bool {
         *self.by_reason.entry(reason).or_default() += 1;
-        if self.second != second {
-            (self.second, self.in_second) = (second, 0);
-        }
-        self.in_second += 1;
-        self.in_second
+        self.log_limiter.admit(Instant::now()).is_some()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
-
     use super::*;
 
     const FROM: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));

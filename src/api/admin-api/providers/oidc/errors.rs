@@ -1,14 +1,13 @@
 //! Prepares a provider's errors for the log. Anonymous callers can cause them, and choose some of
 //! their text.
 
-use std::mem::take;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::Response;
 use http::header::WWW_AUTHENTICATE;
 use serde_json::Value;
-use tokio::time::Instant;
+use support::LogLimiter;
 
 /// Maximum length of a logged error, in characters.
 const ERROR_LEN_MAX: usize = 512;
@@ -46,33 +45,15 @@ pub(super) fn sanitize(error: &str) -> String {
     printable.take(ERROR_LEN_MAX).collect()
 }
 
-/// Limits the rate of log lines.
-#[derive(Default)]
-pub(super) struct LogLimiter {
-    window_end: Option<Instant>,
-    logged: u32,
-    suppressed: u64,
-}
-
-impl LogLimiter {
-    /// Returns how many lines were suppressed before this one, or `None` to suppress it too.
-    pub(super) fn admit(&mut self, now: Instant) -> Option<u64> {
-        if self.window_end.is_none_or(|end| end <= now) {
-            self.window_end = Some(now + LOG_WINDOW);
-            self.logged = 0;
-        }
-        if self.logged == LOG_LINES_MAX {
-            self.suppressed += 1;
-            return None;
-        }
-        self.logged += 1;
-        Some(take(&mut self.suppressed))
-    }
+/// Creates the limiter for the errors of one provider.
+pub(super) fn new_log_limiter() -> LogLimiter {
+    LogLimiter::new(LOG_LINES_MAX, LOG_WINDOW)
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tokio::time::Instant;
 
     use super::*;
 
@@ -90,7 +71,7 @@ mod tests {
 
     #[test]
     fn excess_lines_are_counted_in_the_next_window() {
-        let mut limiter = LogLimiter::default();
+        let mut limiter = new_log_limiter();
         let now = Instant::now();
         assert_eq!((0..25).filter_map(|_| limiter.admit(now)).count(), 20);
         assert_eq!(limiter.admit(now + LOG_WINDOW), Some(5));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{QueueEntryId, QueueEntryKind};
-use support::Backoff;
+use support::{Backoff, LogLimiter};
 use tokio::time::Instant;
 use types::{Slot, Timestamp};
 
@@ -20,8 +20,6 @@ const CACHED_BYTES_MAX: usize = 16 << 20;
 const PAUSE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 /// The delays before a failed entry is retried.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(60));
-/// The minimum time between two log lines about entries that did not fit.
-const OVERFLOW_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How often a target must refuse an entry under one lease before it becomes a dead letter.
 const REFUSALS_MAX: u32 = 5;
 
@@ -95,9 +93,9 @@ pub(crate) struct TargetBacklog {
     ready: RoundRobin<KeyId>,
     delayed: BTreeSet<(Instant, KeyId)>,
     pause: Option<Pause>,
-    /// The number of entries that did not fit since `overflow_logged_at`.
+    /// The number of entries that did not fit since the last log line.
     unlogged_overflows: u64,
-    overflow_logged_at: Option<Instant>,
+    overflow_log_limiter: LogLimiter,
     pub(crate) consumer: Option<Consumer>,
     /// The number of running calls of the consumer.
     pub(crate) calls: usize,
@@ -359,11 +357,10 @@ impl TargetBacklog {
 
     /// Returns the number of entries that did not fit since the last log line, if another is due.
     pub(crate) fn take_unlogged_overflows(&mut self, now: Instant) -> Option<u64> {
-        let is_recent = |at| now < at + OVERFLOW_LOG_INTERVAL;
-        if self.unlogged_overflows == 0 || self.overflow_logged_at.is_some_and(is_recent) {
+        if self.unlogged_overflows == 0 {
             return None;
         }
-        self.overflow_logged_at = Some(now);
+        self.overflow_log_limiter.admit(now)?;
         Some(std::mem::take(&mut self.unlogged_overflows))
     }
 
