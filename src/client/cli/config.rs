@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use support::write_atomic;
 
 use crate::error::Error;
 
@@ -179,13 +180,9 @@ impl Config {
             .create(directory);
         created.map_err(Error::file(directory))?;
         let path = directory.join("config.json");
-        let temp_path = directory.join(format!(".config.json.{}", std::process::id()));
         let text = serde_json::to_vec_pretty(&self.file)
             .map_err(|_| Error::InvalidResponse(path.display().to_string()))?;
-        write_private(&temp_path, &text)?;
-        let renamed =
-            fs::rename(&temp_path, &path).and_then(|()| fs::File::open(directory)?.sync_all());
-        renamed.map_err(Error::file(&path))?;
+        write_atomic(&path, &text, 0o600).map_err(Error::file(&path))?;
         Ok(result)
     }
 }

@@ -1,10 +1,12 @@
 //! Writes a stream to a local file atomically.
 
 use std::fs::{self, File, Permissions};
-use std::io::ErrorKind::{AlreadyExists, InvalidInput, PermissionDenied};
-use std::io::{self, Write};
+use std::io::ErrorKind::{InvalidInput, PermissionDenied};
+use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use support::{AtomicFile, sync_parent};
 
 use crate::chunk_stream::ChunkStream;
 use crate::error::Error;
@@ -42,45 +44,28 @@ pub(crate) async fn save_to_file(
     let parent = path.parent().filter(|parent| *parent != Path::new(""));
     let parent = parent.unwrap_or(Path::new("."));
     fs::create_dir_all(parent).map_err(Error::file(parent))?;
-    let (file, temp_path) = create_temp_file(path).map_err(Error::file(path))?;
-    let saved = async {
-        // Set permissions before writing, so that private data is never exposed.
-        if let Some(existing) = existing {
-            // Not every file system supports modes.
-            let _ = file.set_permissions(Permissions::from_mode(existing.mode() & 0o777));
-        }
-        attrs.restore(&file).map_err(Error::file(&temp_path))?;
-        write_stream(&mut stream, &file, &temp_path).await?;
-        attrs.restore(&file).map_err(Error::file(&temp_path))?;
-        if durable {
-            file.sync_all().map_err(Error::file(&temp_path))?;
-        }
-        fs::rename(&temp_path, path).map_err(Error::file(path))
-    };
-    if let Err(error) = saved.await {
-        let _ = fs::remove_file(&temp_path);
-        return Err(error);
+    let temporary = AtomicFile::create(path, 0o666).map_err(Error::file(path))?;
+    let file = temporary.as_file();
+    // Set permissions before writing, so that private data is never exposed.
+    if let Some(existing) = existing {
+        // Not every file system supports modes.
+        let _ = file.set_permissions(Permissions::from_mode(existing.mode() & 0o777));
     }
+    attrs.restore(file).map_err(Error::file(path))?;
+    write_stream(&mut stream, file, path).await?;
+    attrs.restore(file).map_err(Error::file(path))?;
     if durable {
-        match File::open(parent).and_then(|parent| parent.sync_all()) {
+        file.sync_all().map_err(Error::file(path))?;
+    }
+    temporary.commit_unsynced().map_err(Error::file(path))?;
+    if durable {
+        match sync_parent(path) {
             // The directory is unreadable, or the file system cannot sync directories.
             Err(error) if matches!(error.kind(), PermissionDenied | InvalidInput) => {}
             synced => synced.map_err(Error::file(parent))?,
         }
     }
     Ok(())
-}
-
-/// Creates a uniquely named temporary file next to `path`.
-fn create_temp_file(path: &Path) -> io::Result<(File, PathBuf)> {
-    let mut number = std::process::id();
-    loop {
-        let temp_path = path.with_added_extension(format!("{number}.part"));
-        match File::create_new(&temp_path) {
-            Err(error) if error.kind() == AlreadyExists => number += 1,
-            file => return Ok((file?, temp_path)),
-        }
-    }
 }
 
 async fn write_stream(stream: &mut ChunkStream, mut file: &File, path: &Path) -> Result<(), Error> {

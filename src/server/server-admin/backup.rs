@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::LocalBoxFuture;
 use server_config::RemoteNode;
+use support::sync_parent;
 
 use crate::operator::{NodeAdminError, OperatorRequest, send_request};
 
@@ -67,6 +68,5 @@ fn new_file(path: &Path) -> io::Result<File> {
 fn write_durably(file: &mut File, path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.write_all(bytes)?;
     file.sync_all()?;
-    let parent = path.parent().filter(|parent| *parent != Path::new(""));
-    File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
+    sync_parent(path)
 }

@@ -1,13 +1,14 @@
 //! `update`: replaces this program with a newer release.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
-use std::process::{self, Command};
+use std::process::Command;
 
 use clap::Args;
 use release::{BUNDLE_LEN_MAX, Bundle, TrustedKeys, VERSION};
 use serde_json::json;
+use support::AtomicFile;
 
 use crate::error::Error;
 use crate::session::Session;
@@ -75,19 +76,17 @@ impl SelfUpdateArgs {
 
 /// Atomically replaces `program`, provided that the new binary runs on this machine.
 fn replace(program: &Path, binary: &[u8]) -> io::Result<()> {
-    let temporary = program.with_file_name(format!(".sarsen-{}", process::id()));
-    let mut file = File::create_new(&temporary)?;
-    let install = || {
-        file.write_all(binary)?;
-        file.set_permissions(fs::metadata(program)?.permissions())?;
-        file.sync_all()?;
-        drop(file);
-        match Command::new(&temporary).arg("--version").output()?.status {
-            status if status.success() => fs::rename(&temporary, program),
-            status => Err(io::Error::other(format!(
-                "the new binary does not run ({status})"
-            ))),
+    let file = AtomicFile::create(program, 0o700)?;
+    file.as_file().write_all(binary)?;
+    file.as_file()
+        .set_permissions(fs::metadata(program)?.permissions())?;
+    file.commit_if(|temporary| {
+        let status = Command::new(temporary).arg("--version").output()?.status;
+        if status.success() {
+            return Ok(());
         }
-    };
-    install().inspect_err(|_| drop(fs::remove_file(&temporary)))
+        Err(io::Error::other(format!(
+            "the new binary does not run ({status})"
+        )))
+    })
 }

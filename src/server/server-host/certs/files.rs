@@ -1,9 +1,8 @@
 //! Certificates and keys in files, in MinIO's layout.
 
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::Write;
+use std::fs::{self, DirBuilder};
 use std::iter::once;
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -133,22 +132,9 @@ pub enum FileMode {
 ///
 /// Fails if the file or its directory cannot be created, written or synced.
 pub fn write_atomic(path: &Path, content: impl AsRef<[u8]>, mode: FileMode) -> Result<(), Error> {
-    let write = || {
-        let parent = path.parent().filter(|it| !it.as_os_str().is_empty());
-        let directory = create_and_open_dir(parent.unwrap_or(Path::new(".")))?;
-        let staged = path.with_extension("new");
-        if staged.exists() {
-            fs::remove_file(&staged)?;
-        }
-        let mut options = OpenOptions::new();
-        options.write(true).create_new(true).mode(mode as u32);
-        let mut file = options.open(&staged)?;
-        file.write_all(content.as_ref())?;
-        file.sync_all()?;
-        fs::rename(&staged, path)?;
-        directory.sync_all()
-    };
-    write().map_err(Error::file(path))
+    create_dir(path.parent().unwrap_or(path))
+        .and_then(|()| support::write_atomic(path, content.as_ref(), mode as u32))
+        .map_err(Error::file(path))
 }
 
 /// Creates `directory` and waits for an exclusive lock on it. Dropping the file releases the lock.
@@ -157,14 +143,16 @@ pub fn write_atomic(path: &Path, content: impl AsRef<[u8]>, mode: FileMode) -> R
 ///
 /// Fails if the directory cannot be created or locked.
 pub fn lock(directory: &Path) -> Result<fs::File, Error> {
-    let locked = create_and_open_dir(directory).and_then(|file| file.lock().map(|()| file));
+    let opened = create_dir(directory).and_then(|()| fs::File::open(directory));
+    let locked = opened.and_then(|file| file.lock().map(|()| file));
     locked.map_err(Error::file(directory))
 }
 
-fn create_and_open_dir(directory: &Path) -> std::io::Result<fs::File> {
-    let mut builder = DirBuilder::new();
-    builder.recursive(true).mode(0o755).create(directory)?;
-    fs::File::open(directory)
+fn create_dir(directory: &Path) -> std::io::Result<()> {
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o755)
+        .create(directory)
 }
 
 /// Lists the pairs in the subdirectories of `directory`, sorted by path. An incomplete pair is

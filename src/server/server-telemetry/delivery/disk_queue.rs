@@ -1,8 +1,7 @@
 //! The on-disk record queue: encrypted batch files, numbered in order.
 
-use std::fs::{self, DirEntry, File, OpenOptions};
-use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::fs::{self, DirEntry};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use crypto::{DataKey, Salt};
 use server_host::clock_ms;
+use support::{AtomicFile, sync_parent, write_atomic};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use zeroize::Zeroizing;
@@ -19,8 +19,6 @@ use crate::delivery::join_lines;
 /// Attempts to read a file. Failures such as running out of file descriptors are transient.
 const READ_ATTEMPTS_MAX: usize = 10;
 const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
-/// The extension of files that are still being written.
-const TEMP_EXTENSION: &str = "new";
 /// Timeout of a disk operation. A write then moves on to the next directory.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -157,7 +155,7 @@ impl BatchFile {
     /// Parses a directory entry. Incomplete temporary files are deleted.
     fn from_entry(entry: &DirEntry) -> Option<Self> {
         let name = entry.file_name().into_string().ok()?;
-        if name.ends_with(TEMP_EXTENSION) {
+        if name.ends_with(AtomicFile::TEMP_SUFFIX) {
             fs::remove_file(entry.path()).ok()?;
         }
         let (seq, count) = name.strip_suffix(".sealed")?.split_once('-')?;
@@ -184,18 +182,10 @@ fn write(path: &Path, ciphertext: &[u8]) -> io::Result<()> {
     let directory = path.parent().unwrap_or(path);
     for dir in [directory.parent().unwrap_or(directory), directory] {
         if fs::create_dir(dir).is_ok() {
-            File::open(dir.join(".."))?.sync_all()?;
+            sync_parent(dir)?;
         }
     }
-    let temp_path = path.with_extension(TEMP_EXTENSION);
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true).mode(0o600);
-    let mut file = options.open(&temp_path)?;
-    if let Err(error) = file.write_all(ciphertext).and_then(|()| file.sync_all()) {
-        return fs::remove_file(&temp_path).and(Err(error));
-    }
-    fs::rename(&temp_path, path)?;
-    File::open(directory)?.sync_all()
+    write_atomic(path, ciphertext, 0o600)
 }
 
 #[cfg(test)]
@@ -212,7 +202,11 @@ mod tests {
         fs::create_dir(home.path().join("away")).unwrap();
         queue.add("a", 2, &records[2..]).await.unwrap();
         let second = home.path().join("queues/a");
-        fs::write(second.join("00000000000000000009-1.new"), "4").unwrap();
+        fs::write(
+            second.join("00000000000000000009-1.sealed.a1B2c3.part"),
+            "4",
+        )
+        .unwrap();
 
         let mut read: Vec<Bytes> = Vec::new();
         for file in queue.pending_files("a") {

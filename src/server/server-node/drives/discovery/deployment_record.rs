@@ -4,8 +4,8 @@
 //! default, in the home directory (decision 0075).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -13,6 +13,7 @@ use cluster_state::{ClusterState, State};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use server_config::Config;
+use support::write_atomic;
 use tokio::task::spawn_blocking;
 use types::DeploymentId;
 
@@ -258,12 +259,7 @@ fn read(path: &Path) -> io::Result<Contents> {
 pub(super) fn write_json(path: &Path, contents: &impl Serialize) -> io::Result<()> {
     let directory = path.parent().unwrap_or(path);
     fs::create_dir_all(directory)?;
-    let temporary = path.with_extension(format!("{}.new", std::process::id()));
-    let mut file = File::create(&temporary)?;
-    file.write_all(&serde_json::to_vec_pretty(contents)?)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    File::open(directory)?.sync_all()
+    write_atomic(path, &serde_json::to_vec_pretty(contents)?, 0o666)
 }
 
 /// Makes a path absolute and resolves symbolic links in the part of it that exists.

@@ -1,14 +1,14 @@
 //! Loads and stores the cluster secret, which is required to open the drives.
 
 use std::fmt;
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use cluster_state::ClusterSecret;
 use drive::DriveFormat;
 use server_config::{Config, RemoteNode};
+use support::{AtomicFile, sync_parent};
 
 use crate::drives::discovery::bootstrap_files::map_drives;
 use crate::drives::discovery::inspect::{INSPECT_TIMEOUT, drive_format, run_parallel};
@@ -188,18 +188,12 @@ fn write(path: &Path, secret: &ClusterSecret) -> io::Result<()> {
     let directory = std::path::absolute(path.parent().unwrap_or(path))?;
     let created_dirs = directory.ancestors().take_while(|it| !it.exists()).count();
     fs::create_dir_all(&directory)?;
-    let temp_path = path.with_extension(format!("{}.new", std::process::id()));
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temp_path)?;
-    file.write_all(secret.to_hex().as_bytes())?;
-    file.sync_all()?;
-    // Linking is atomic and, unlike renaming, cannot replace a file that another process just
-    // wrote.
-    fs::hard_link(&temp_path, path).and(fs::remove_file(&temp_path))?;
-    let mut changed = directory.ancestors().take(created_dirs + 1);
-    changed.try_for_each(|directory| fs::File::open(directory)?.sync_all())
+    let file = AtomicFile::create(path, 0o600)?;
+    file.as_file().write_all(secret.to_hex().as_bytes())?;
+    // A secret that another process has just written must not be replaced.
+    file.commit_new()?;
+    directory
+        .ancestors()
+        .take(created_dirs)
+        .try_for_each(sync_parent)
 }
