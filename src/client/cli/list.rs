@@ -70,15 +70,10 @@ impl ListEntry {
 
     /// Creates an entry from file metadata.
     pub(crate) fn from_file(name: String, metadata: &fs::Metadata) -> Self {
-        let modified = metadata
-            .modified()
-            .ok()
-            .and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-        let millis = modified.unwrap_or_default().as_millis();
         Self {
             name,
             size: metadata.len(),
-            modified: Timestamp::from_millis(u64::try_from(millis).unwrap_or(u64::MAX)),
+            modified: metadata.modified().map(Timestamp::from).unwrap_or_default(),
             ..Self::default()
         }
     }

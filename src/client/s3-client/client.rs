@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Write, stderr};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use auth::{AccessKey, PayloadHash, SecretKey, Signer};
 use bytes::{Bytes, BytesMut};
@@ -736,10 +736,7 @@ pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
 
 /// Returns the current wall-clock time.
 pub fn now() -> Timestamp {
-    let since_epoch = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    Timestamp::from_millis(u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX))
+    SystemTime::now().into()
 }
 
 #[cfg(test)]

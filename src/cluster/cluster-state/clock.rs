@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -27,10 +27,7 @@ pub type WallClock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// Returns the wall clock of the operating system.
 pub fn system_clock() -> WallClock {
-    Arc::new(|| {
-        let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);
-        Timestamp::from_millis(u64::try_from(elapsed.unwrap_or_default().as_millis()).unwrap_or(0))
-    })
+    Arc::new(|| SystemTime::now().into())
 }
 
 /// A peer's clocks, as offsets in milliseconds.

@@ -1,6 +1,6 @@
 //! Stored timestamps and duration parsing. This module never reads a clock.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::civil::{DateTime, datetime};
 
@@ -41,6 +41,14 @@ impl Timestamp {
     /// Returns the date and time in UTC, saturating at the end of the year 9999.
     pub fn to_utc(self) -> DateTime {
         EPOCH.saturating_add(Duration::from_millis(self.0))
+    }
+}
+
+impl From<SystemTime> for Timestamp {
+    /// Rounds down to milliseconds. A time before 1970 becomes the Unix epoch.
+    fn from(time: SystemTime) -> Self {
+        let elapsed = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        Self(u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX))
     }
 }
 

@@ -21,7 +21,7 @@ use std::net::IpAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::thread::available_parallelism;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use procfs::net::InterfaceDeviceStatus;
 use procfs::{Current, CurrentSI, FromBufRead, KernelStats, ProcessCGroups};
@@ -30,6 +30,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustix::system::{sysinfo, uname};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
+use types::Timestamp;
 
 use crate::metrics::{HostMemory, HostMetrics};
 
@@ -174,8 +175,7 @@ fn external_traffic(devices: InterfaceDeviceStatus) -> [u64; 2] {
 
 /// Returns the wall-clock time in milliseconds since the Unix epoch.
 pub fn clock_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+    Timestamp::from(SystemTime::now()).as_millis()
 }
 
 /// Returns this machine's IP addresses, except link-local ones.

@@ -115,8 +115,7 @@ impl fmt::Display for CertInfo {
 
 /// Converts a time to a timestamp, rounded down to whole seconds.
 pub fn timestamp(time: SystemTime) -> Timestamp {
-    let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
-    Timestamp::from_millis(since.as_secs().saturating_mul(1000))
+    Timestamp::from_millis(Timestamp::from(time).as_secs() * 1000)
 }
 
 /// Formats a time as ISO 8601, in UTC.

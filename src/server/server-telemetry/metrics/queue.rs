@@ -1,16 +1,16 @@
 //! The metrics of the durable queue, by target.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use prometheus::proto::MetricType::{COUNTER, GAUGE};
 use store::TargetStats;
+use types::Timestamp;
 
 use crate::metrics::page::{Page, sample};
 
 /// Writes this node's backlog and counters for each target that has not been removed.
 pub(crate) fn write(page: &mut Page, targets: &[TargetStats]) {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now_s = now.unwrap_or_default().as_secs();
+    let now_s = Timestamp::from(SystemTime::now()).as_secs();
     let mut family = |name, kind, help, value: &dyn Fn(&TargetStats) -> u64| {
         let named = targets.iter().filter(|it| !it.name.is_empty());
         let samples = named.map(|it| sample(&[("target", &it.name)], value(it) as f64));

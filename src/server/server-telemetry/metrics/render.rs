@@ -1,7 +1,6 @@
 //! Renders the metric families of each endpoint.
 
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
 use admin_types::tenants::{Activity, Scope};
 use admission::{AdmissionControl, Limit};
@@ -769,11 +768,7 @@ fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
 
 fn node_process(page: &mut Page, metrics: &Metrics) {
     let process = ProcessStats::read(Path::new("/proc/self"));
-    let started = metrics
-        .started_at
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_secs();
+    let started = types::Timestamp::from(metrics.started_at).as_secs();
     let uptime = metrics.started.elapsed().as_secs_f64();
     page.gauge(
         "minio_node_process_starttime_seconds",

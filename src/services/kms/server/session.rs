@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime};
 
 use auth::SecretKey;
 use tokio::sync::Mutex;
@@ -85,8 +85,7 @@ impl<T: Clone + PartialEq> TokenCache<T> {
     }
 }
 
-/// Returns the current time in whole seconds, for signatures.
+/// Returns the current time, for signatures.
 pub(super) fn now() -> Timestamp {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    Timestamp::from_millis(since.unwrap_or_default().as_secs() * 1000)
+    SystemTime::now().into()
 }

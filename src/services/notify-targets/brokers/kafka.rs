@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::{BoxFuture, join_all, select_ok};
 use rskafka::client::{Credentials, SaslConfig};
@@ -296,8 +296,8 @@ impl Settings {
     }
 
     fn record_batch(&self, messages: &[&Message]) -> RecordBatch {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let timestamp = now.unwrap_or_default().as_millis().try_into().unwrap_or(0);
+        let now = Timestamp::from(SystemTime::now());
+        let timestamp = now.as_millis().try_into().unwrap_or(0);
         let records = (0..).zip(messages).map(|(offset_delta, message)| Record {
             timestamp_delta: 0,
             offset_delta,
