@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use auth::CLOCK_SKEW_MAX_MS;
 use http::{HeaderMap, HeaderValue, header::IF_MATCH};
 use s3_client::now;
 use s3_types::parse_http_date;
@@ -17,8 +18,6 @@ use crate::session::{Resource, Session};
 
 /// `Last-Modified` has a resolution of one second.
 const MTIME_RESOLUTION_MS: u64 = 1000;
-/// Upper bound on clock skew, since servers reject signatures beyond it.
-const MAX_CLOCK_SKEW_MS: u64 = 900_000;
 
 /// The source of a move, as it was before it was copied.
 pub(crate) struct MoveSource {
@@ -83,7 +82,7 @@ async fn wait_for_mtime_tick(object: &RemoteObject) -> Result<(), Error> {
         now.as_millis()
             .saturating_sub(object.entry.modified.as_millis())
     };
-    if age_ms(now()) > MAX_CLOCK_SKEW_MS + MTIME_RESOLUTION_MS {
+    if age_ms(now()) > CLOCK_SKEW_MAX_MS + MTIME_RESOLUTION_MS {
         return Ok(());
     }
     let head = object.clone().with_metadata().await?.head;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use auth::CLOCK_SKEW_MAX_MS;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::Method;
@@ -20,8 +21,6 @@ use crate::state::{STATE_BUCKET, State, create_bucket};
 
 /// How many buckets are listed concurrently. They share the workers.
 const CONCURRENT_BUCKETS: usize = 4;
-/// How far the clock of a server that accepts this host's signatures can be ahead, in milliseconds.
-const CLOCK_SKEW_MAX_MS: u64 = 900_000;
 
 /// Runs one pass from `source` to `target`. Findings and progress go to `reporter`.
 ///

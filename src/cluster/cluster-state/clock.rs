@@ -16,7 +16,7 @@ use types::Timestamp;
 /// network is less precise than NTP.
 const LOCAL_TOLERANCE_MS: u64 = 2_000;
 /// Clocks agree if they differ by no more than the tolerance of a request signature.
-pub const CLOCK_SKEW_MAX: Duration = Duration::from_secs(15 * 60);
+pub const CLOCK_SKEW_MAX: Duration = Duration::from_millis(auth::CLOCK_SKEW_MAX_MS);
 /// How long a peer's reading counts.
 const READING_TTL: Duration = Duration::from_secs(10);
 /// The offset before the first reading of a peer's clock.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use admin_types::links::LINK_ACCOUNT_NAME;
 pub use federated::{FederatedGrant, FederatedRevocations};
 pub use ldap::{LookupFailure, LookupOutcome, Suspension, is_distinguished_name};
 use serde::{Deserialize, Serialize};
@@ -125,6 +126,15 @@ pub struct ServiceAccount {
     /// The epoch of the last write. The value in a proposed command is ignored.
     #[serde(rename = "entry")]
     pub revision: u64,
+}
+
+impl ServiceAccount {
+    /// Returns whether the account is named as a share link, and so has a link's restrictions.
+    ///
+    /// Any user can choose this name, so it must never grant anything.
+    pub fn has_link_name(&self) -> bool {
+        self.name == LINK_ACCOUNT_NAME
+    }
 }
 
 /// A user or group to which policies can be attached.

@@ -50,7 +50,7 @@ pub use key::{AccessKey, SecretKey};
 pub use metrics_token::verify_metrics_token;
 pub use permit::{
     BUCKET_POLICY_ACTIONS, Denied, Identity, Owner, Permit, PolicySet, Resource, authorize,
-    authorize_self_service,
+    authorize_self_service, is_administrator,
 };
 pub use policy::{
     BUILT_IN, ConditionTrace, ConditionValues, Effect, JWT_CLAIMS, MalformedPolicy, Mismatch,
@@ -60,6 +60,6 @@ pub use policy::{
 pub use session::{Session, SessionKey};
 pub use sigv2::ClaimV2;
 pub use sigv4::{
-    ChunkSigner, ClaimV4, Endpoint, FormClaim, PayloadHash, RequestView, Scope, SignatureClaim,
-    Signer, SigningKey, VerifiedSignature, url_decode, url_encode,
+    CLOCK_SKEW_MAX_MS, ChunkSigner, ClaimV4, Endpoint, FormClaim, PayloadHash, RequestView, Scope,
+    SignatureClaim, Signer, SigningKey, VerifiedSignature, url_decode, url_encode,
 };

@@ -215,7 +215,7 @@ impl PolicySet {
             let request = AccessRequest::new(user, action, &Resource::Service, context);
             evaluate_all(policies.iter().map(Arc::as_ref), &request) == Some(Effect::Allow)
         };
-        !is_allowed(Action::AttachUserOrGroupPolicy) && !is_allowed(Action::ConfigUpdate)
+        !is_administrator(is_allowed)
     }
 
     fn decide(
@@ -260,6 +260,12 @@ impl PolicySet {
             },
         }
     }
+}
+
+/// Returns whether a caller is an administrator: one who can change the server's configuration, or
+/// attach a policy that allows it. `is_allowed` evaluates an action on [`Resource::Service`].
+pub fn is_administrator(is_allowed: impl Fn(Action) -> bool) -> bool {
+    is_allowed(Action::ConfigUpdate) || is_allowed(Action::AttachUserOrGroupPolicy)
 }
 
 /// Authorizes an action on a resource.

@@ -17,8 +17,8 @@ use types::Timestamp;
 use crate::error::Error;
 use crate::key::{AccessKey, SecretKey};
 use crate::sigv4::{
-    RequestView, SKEW_MS_MAX, VerifiedSignature, parse_date, presigned_payload, session_token,
-    single_header, url_decode,
+    CLOCK_SKEW_MAX_MS, RequestView, VerifiedSignature, parse_date, presigned_payload,
+    session_token, single_header, url_decode,
 };
 
 /// The signed query parameters, sorted: subresources and response overrides.
@@ -196,7 +196,9 @@ impl ClaimV2 {
                     return Err(Error::Expired);
                 }
             }
-            Validity::SignedAt(at) if now.as_millis().abs_diff(at.as_millis()) > SKEW_MS_MAX => {
+            Validity::SignedAt(at)
+                if now.as_millis().abs_diff(at.as_millis()) > CLOCK_SKEW_MAX_MS =>
+            {
                 return Err(Error::Skewed);
             }
             Validity::SignedAt(_) => {}

@@ -25,7 +25,7 @@ pub use form::FormClaim;
 pub use payload::PayloadHash;
 pub use sign::Signer;
 pub use signing_key::{Scope, SigningKey};
-pub(crate) use verify::SKEW_MS_MAX;
+pub use verify::CLOCK_SKEW_MAX_MS;
 pub use verify::{Endpoint, VerifiedSignature};
 
 /// The only supported signing algorithm.

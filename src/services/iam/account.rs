@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use admin_types::links::LINK_ACCOUNT_NAME;
 use admission::{Account, CallerClass, Connection};
 use auth::ConditionValues;
 use cluster_state::{Principal, ROOT_PRINCIPAL};
@@ -64,7 +63,7 @@ impl Iam {
             let key = keys.get(signature.access_key().as_str());
             // The result is cached, so it cannot depend on the condition values of a request.
             let ctx = self.request_context(request, ConditionValues::default);
-            let class = if key.is_some_and(|key| key.name == LINK_ACCOUNT_NAME) {
+            let class = if key.is_some_and(|key| key.has_link_name()) {
                 CallerClass::Link
             } else if ctx.principal(&request.state) == Principal::Administrator {
                 CallerClass::Administrator

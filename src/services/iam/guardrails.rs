@@ -1,12 +1,9 @@
 //! Restrictions on the whole deployment that no policy or bucket setting lifts (decision 0079).
 
-use auth::Policy;
+use auth::{CLOCK_SKEW_MAX_MS, Policy};
 use cluster_state::State;
 use s3_types::{ErrorCode, S3Error};
 use types::{BucketName, ObjectLockConfig, Retention, RetentionPeriod, Timestamp};
-
-/// How far a time from another clock may be ahead of cluster time, as for request signatures.
-const CLOCK_SKEW_MAX_MS: u64 = 15 * 60 * 1000;
 
 /// Returns whether `time` exceeds `limit` by more than the 15 minutes by which clocks may differ.
 pub fn exceeds_clock_skew(time: Timestamp, limit: Timestamp) -> bool {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use auth::{
     Action, ConditionValues, Denied, Identity, Permit, PolicySet, Resource, authorize,
-    authorize_self_service,
+    authorize_self_service, is_administrator,
 };
 use cluster_state::{ANONYMOUS_PRINCIPAL, Bucket, Principal, ROOT_PRINCIPAL, State};
 use http::HeaderMap;
@@ -95,7 +95,7 @@ impl RequestContext {
     /// Administrators are the callers who could raise the limits, or grant themselves that right.
     pub fn principal(&self, state: &State) -> Principal {
         let is_allowed = |action| self.authorize(state, action, Resource::Service).is_ok();
-        if is_allowed(Action::ConfigUpdate) || is_allowed(Action::AttachUserOrGroupPolicy) {
+        if is_administrator(is_allowed) {
             return Principal::Administrator;
         }
         let name = match &self.identity {

@@ -93,10 +93,7 @@ pub(crate) fn signing_link(ctx: &AdminContext) -> Option<SharedResource> {
 }
 
 fn shared_resource(key: &ServiceAccount) -> Option<SharedResource> {
-    let text = key
-        .policy
-        .as_ref()
-        .filter(|_| key.name == LINK_ACCOUNT_NAME)?;
+    let text = key.policy.as_ref().filter(|_| key.has_link_name())?;
     Some(SharedResource {
         target: policy::parse(text)?,
         expiration: format_time(key.expires_ms?),

@@ -1,7 +1,6 @@
 //! Rejects authorized requests that a bucket's settings or the cluster's format level forbid.
 
 use admin_types::buckets::MIGRATION_BUCKET;
-use admin_types::links::LINK_ACCOUNT_NAME;
 use auth::{Action, Identity, Resource, VerifiedSignature};
 use cluster_state::{CommandError, FormatLevel, State, Versioning};
 use iam::RequestContext;
@@ -187,7 +186,7 @@ fn check_format_level(state: &State, request: &Request) -> Result<(), S3Error> {
 fn check_may_extract(state: &State, caller: &Identity) -> Result<(), S3Error> {
     let is_link = |key: &str| {
         let account = state.identities.service_accounts.get(key);
-        account.is_some_and(|account| account.name == LINK_ACCOUNT_NAME)
+        account.is_some_and(|account| account.has_link_name())
     };
     if caller
         .access_key()

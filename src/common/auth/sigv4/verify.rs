@@ -19,7 +19,7 @@ use crate::sigv4::proxied::original_headers;
 use crate::sigv4::signing_key::{Scope, SigningKey};
 
 /// Maximum clock skew between client and server: 15 minutes.
-pub(crate) const SKEW_MS_MAX: u64 = 900_000;
+pub const CLOCK_SKEW_MAX_MS: u64 = 900_000;
 /// Maximum size of a canonical request whose variants are tried, in bytes. Bounds the work that a
 /// wrong signature causes.
 const RETRIED_REQUEST_LEN_MAX: usize = 16 << 10;
@@ -189,9 +189,9 @@ impl ClaimV4 {
     fn check_time(&self, now: Timestamp) -> Result<(), Error> {
         let (now, at) = (now.as_millis(), self.signed_at.as_millis());
         match self.expires_secs {
-            None if now.abs_diff(at) > SKEW_MS_MAX => Err(Error::Skewed),
+            None if now.abs_diff(at) > CLOCK_SKEW_MAX_MS => Err(Error::Skewed),
             None => Ok(()),
-            Some(_) if at > now.saturating_add(SKEW_MS_MAX) => Err(Error::NotValidYet),
+            Some(_) if at > now.saturating_add(CLOCK_SKEW_MAX_MS) => Err(Error::NotValidYet),
             Some(secs) if now > at.saturating_add(secs.saturating_mul(1000)) => Err(Error::Expired),
             Some(_) => Ok(()),
         }
