@@ -1,4 +1,4 @@
-//! JSON requests to identity providers and batch job webhooks.
+//! JSON requests to identity providers.
 
 use std::io;
 use std::time::Duration;
@@ -7,11 +7,11 @@ use auth::SecretKey;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
 use http::request::Builder;
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::{Request, Response, Uri};
 use http_client::Client;
 use rustls::ClientConfig;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_LEN_MAX: usize = 256 * 1024;
 
 /// Fetches `url` with an optional bearer token, on a new connection.
@@ -22,22 +22,6 @@ pub(crate) async fn fetch(
 ) -> io::Result<Response<Bytes>> {
     let authorization = token.map(|token| format!("Bearer {}", token.reveal()));
     send(Request::get(url), authorization, Bytes::new(), tls).await
-}
-
-/// Sends a request with an optional `Authorization` header, on a new connection.
-pub(crate) async fn send_request(
-    method: Method,
-    url: &Uri,
-    authorization: Option<String>,
-    body: Bytes,
-    tls: &ClientConfig,
-) -> io::Result<(StatusCode, Bytes)> {
-    let mut request = Request::builder().method(method).uri(url);
-    if !body.is_empty() {
-        request = request.header(CONTENT_TYPE, "application/json");
-    }
-    let response = send(request, authorization, body, tls).await?;
-    Ok((response.status(), response.into_body()))
 }
 
 /// Posts a URL-encoded form with an optional `Authorization` header, on a new connection.
@@ -51,7 +35,8 @@ pub(crate) async fn post_form(
     send(request, authorization, form.into(), tls).await
 }
 
-async fn send(
+/// Sends a request with an optional `Authorization` header, on a new connection.
+pub(crate) async fn send(
     request: Builder,
     authorization: Option<String>,
     body: Bytes,

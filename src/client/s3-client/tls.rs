@@ -2,11 +2,9 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::Arc;
 
 use http_client::CertVerifier;
 use rustls::ClientConfig;
-use rustls::crypto::aws_lc_rs::default_provider;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
@@ -23,7 +21,6 @@ pub enum TlsVerification {
 
 /// Builds the TLS configuration. Certificates in `ca_dir` are trusted in addition to system roots.
 pub fn tls_config(verification: TlsVerification, ca_dir: &Path) -> Result<ClientConfig, Error> {
-    let provider = Arc::new(default_provider());
     let verifier = match verification {
         TlsVerification::Enabled => {
             let system_certs = rustls_native_certs::load_native_certs().certs;
@@ -31,13 +28,7 @@ pub fn tls_config(verification: TlsVerification, ca_dir: &Path) -> Result<Client
         }
         TlsVerification::Disabled => CertVerifier::accept_any(),
     };
-    let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .expect("the provider has ciphers for TLS 1.3");
-    let builder = builder
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    Ok(builder.with_no_client_auth())
+    Ok(http_client::tls_config(verifier))
 }
 
 /// Loads all PEM certificates in a directory.

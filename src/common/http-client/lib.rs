@@ -23,7 +23,9 @@
 mod link_local;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod verifier;
+mod webhook;
 
 use std::error::Error;
 use std::io;
@@ -38,7 +40,9 @@ use rustls::ClientConfig;
 use tokio::time::timeout;
 
 pub use self::link_local::{connect, is_link_local_endpoint, resolve};
+pub use self::tls::{set_client_certificate, tls_config};
 pub use self::verifier::CertVerifier;
+pub use self::webhook::WebhookClient;
 
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(900);
 /// How long a download may stall.

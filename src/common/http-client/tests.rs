@@ -1,10 +1,6 @@
 //! Tests of the client's restrictions, against local sockets.
 
-use std::sync::Arc;
-
 use reqwest::dns::Resolve;
-use rustls::RootCertStore;
-use rustls::crypto::aws_lc_rs::default_provider;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
@@ -13,11 +9,7 @@ use super::*;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn client(timeout: Duration) -> Client {
-    let tls = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-        .with_safe_default_protocol_versions()
-        .unwrap()
-        .with_root_certificates(RootCertStore::empty())
-        .with_no_client_auth();
+    let tls = tls_config(CertVerifier::new(Vec::new(), Vec::new()));
     Client::new(tls, timeout).unwrap()
 }
 

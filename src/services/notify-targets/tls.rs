@@ -5,11 +5,10 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use http_client::CertVerifier;
+use http_client::{CertVerifier, set_client_certificate};
 use rustls::ClientConfig;
+use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use settings::table::target;
 
 use crate::values::{SettingError, Values, invalid};
@@ -105,11 +104,8 @@ impl TlsSettings {
         }
         if let Some((certificate, key_file)) = &self.identity {
             let chain = certificate.read_certificates()?;
-            let key = PrivateKeyDer::from_pem_slice(&key_file.read()?)
-                .map_err(|_| key_file.error("it contains no unencrypted PEM private key"))?;
-            let identity = CertifiedKey::from_der(chain, key, config.crypto_provider())
+            set_client_certificate(&mut config, chain, &key_file.read()?)
                 .map_err(|error| key_file.error(error))?;
-            config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity));
         }
         // Clones share a session cache. A resumed session would skip this target's verification.
         config.resumption = rustls::client::Resumption::default();

@@ -5,11 +5,9 @@ use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
-use http::{HeaderValue, Method, Request, StatusCode, Uri};
-use http_client::Client;
+use http::{HeaderValue, StatusCode, Uri};
+use http_client::WebhookClient;
 use rustls::ClientConfig;
 use settings::table::notify_webhook as keys;
 use tokio::sync::Semaphore;
@@ -52,8 +50,14 @@ impl WebhookSettings {
             tls: TlsSettings::parse(values, IDENTITY_KEYS, url.scheme() == "https")?,
         })
     }
+
+    fn new_client(&self, tls: &ClientConfig) -> io::Result<WebhookClient> {
+        let authorization = self.authorization.as_ref();
+        WebhookClient::new(self.uri.clone(), authorization, tls.clone(), SEND_TIMEOUT)
+    }
 }
 
+/// As in MinIO, only notification webhooks add `Bearer` to a bare token (decision 0085).
 fn parse_authorization(values: Values<'_>, url: &Url) -> Result<Option<HeaderValue>, SettingError> {
     let header = match values.get(keys::AUTH_TOKEN.name) {
         Some(token) if token.trim().contains(' ') => token,
@@ -73,32 +77,20 @@ fn parse_authorization(values: Values<'_>, url: &Url) -> Result<Option<HeaderVal
 pub(crate) struct Webhook {
     settings: WebhookSettings,
     tls: ClientConfig,
-    client: Client,
+    client: WebhookClient,
     requests: Semaphore,
 }
 
 impl Webhook {
     pub(crate) fn new(settings: WebhookSettings, tls: ClientConfig) -> Result<Self, SettingError> {
         let tls = settings.tls.apply(tls)?;
-        let client = Client::new(tls.clone(), SEND_TIMEOUT);
+        let client = settings.new_client(&tls);
         Ok(Self {
             settings,
             tls,
             client: client.map_err(|error| invalid("endpoint", error.to_string()))?,
             requests: Semaphore::new(REQUESTS_MAX),
         })
-    }
-
-    fn request(&self, method: Method, body: Vec<u8>) -> io::Result<Request<Bytes>> {
-        let mut request = Request::builder()
-            .method(method)
-            .uri(self.settings.uri.clone())
-            .header(CONTENT_TYPE, "application/json")
-            .header(USER_AGENT, concat!("sarsen/", env!("CARGO_PKG_VERSION")));
-        if let Some(authorization) = &self.settings.authorization {
-            request = request.header(AUTHORIZATION, authorization);
-        }
-        request.body(body.into()).map_err(io::Error::other)
     }
 
     /// Posts a message, unless `failure` is set by the time that a connection is free. Returns
@@ -108,10 +100,7 @@ impl Webhook {
         if failure.get().is_some() {
             return None;
         }
-        let post = async {
-            let request = self.request(Method::POST, message.payload())?;
-            self.client.send(request).await
-        };
+        let post = self.client.post(message.payload().into());
         let record = |error: &io::Error| drop(failure.set(error.to_string()));
         post.await.inspect_err(record).ok()
     }
@@ -120,9 +109,9 @@ impl Webhook {
 impl Transport for Webhook {
     fn check(&self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
-            let client = Client::new(self.tls.clone(), SEND_TIMEOUT)?;
+            let client = self.settings.new_client(&self.tls)?;
             // An endpoint that accepts only POST may return any other status for HEAD.
-            match client.send(self.request(Method::HEAD, Vec::new())?).await? {
+            match client.probe().await? {
                 StatusCode::UNAUTHORIZED => Err(io::Error::other(
                     "the webhook returned 401 Unauthorized: check auth_token",
                 )),

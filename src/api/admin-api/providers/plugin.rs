@@ -6,13 +6,13 @@ use std::time::Duration;
 use auth::{Owner, SecretKey, url_encode};
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use http::{Method, StatusCode, Uri};
+use http::{Request, StatusCode, Uri};
 use iam::provider_config::PluginConfig;
 use rustls::ClientConfig;
 use s3_types::{ErrorCode, S3Error};
 use serde::Deserialize;
 
-use crate::outbound::send_request;
+use crate::outbound::send;
 use crate::providers::ROLE_ARN_PREFIX;
 
 /// Prefix of the names of users that the plugin authenticates.
@@ -69,14 +69,15 @@ impl IdentityPlugin {
         let url = with_token(&self.config.url, token).map_err(io::Error::other)?;
         let authorization = self.config.authorization.as_ref();
         let authorization = authorization.map(|authorization| authorization.reveal().to_owned());
-        let (status, body) =
-            send_request(Method::POST, &url, authorization, Bytes::new(), &self.tls).await?;
+        let response = send(Request::post(url), authorization, Bytes::new(), &self.tls).await?;
+        let status = response.status();
         match status {
             StatusCode::OK => {}
             StatusCode::FORBIDDEN | StatusCode::UNAUTHORIZED => return Ok(None),
             _ => return Err(io::Error::other(format!("the plugin returned {status}"))),
         }
-        let identity: PluginResponse = serde_json::from_slice(&body).map_err(io::Error::other)?;
+        let identity: PluginResponse =
+            serde_json::from_slice(response.body()).map_err(io::Error::other)?;
         match (1..=USER_MAX).contains(&identity.user.len()) {
             true => Ok(Some(identity)),
             false => Err(io::Error::other(

@@ -5,22 +5,21 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
-use rustls::client::{
-    WantsClientCert, verify_server_cert_signed_by_trust_anchor, verify_server_name,
-};
+use http_client::{CertVerifier, set_client_certificate, tls_config};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 
 use crate::certs::Error;
 use crate::certs::details::{CertInfo, Purpose};
 
 /// Builds a TLS client configuration that trusts the CAs in `ca_paths`. Missing paths are ignored.
 pub fn client_config(ca_paths: &[PathBuf]) -> ClientConfig {
-    client_builder(ca_paths).with_no_client_auth()
+    tls_config(CertVerifier::new(load_certificates(ca_paths), Vec::new()))
 }
 
 /// Like [`client_config`], with a client certificate for mutual TLS.
@@ -35,19 +34,13 @@ pub fn client_config_with_cert(
     let (certificate, key) = identity_paths;
     let chain = CertificateDer::pem_file_iter(certificate).map_err(io::Error::other)?;
     let chain: Result<Vec<CertificateDer<'static>>, _> = chain.collect();
-    let key = PrivateKeyDer::from_pem_file(key).map_err(io::Error::other)?;
-    let config =
-        client_builder(ca_paths).with_client_auth_cert(chain.map_err(io::Error::other)?, key);
-    config.map_err(io::Error::other)
-}
-
-fn client_builder(ca_paths: &[PathBuf]) -> ConfigBuilder<ClientConfig, WantsClientCert> {
-    let config = ClientConfig::builder_with_provider(Arc::new(default_provider()));
-    let config = config.with_safe_default_protocol_versions();
-    let config = config.expect("the provider supports the default TLS versions");
-    let verifier = http_client::CertVerifier::new(load_certificates(ca_paths), Vec::new());
-    let config = config.dangerous();
-    config.with_custom_certificate_verifier(Arc::new(verifier))
+    let mut config = client_config(ca_paths);
+    set_client_certificate(
+        &mut config,
+        chain.map_err(io::Error::other)?,
+        &fs::read(key)?,
+    )?;
+    Ok(config)
 }
 
 /// Builds a verifier for optional client certificates. If `ca_paths` is empty, no certificate is

@@ -7,9 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
-use http::{HeaderValue, Request, StatusCode};
-use http_client::Client;
+use http::StatusCode;
+use http_client::WebhookClient;
 use parking_lot::RwLock;
 use server_config::Webhook;
 use server_host::certs::trust::{client_config, client_config_with_cert};
@@ -42,8 +41,7 @@ pub(crate) struct WebhookSender {
 /// A webhook's configuration and HTTP client.
 pub(crate) struct WebhookEndpoint {
     webhook: Webhook,
-    client: Client,
-    token: Option<HeaderValue>,
+    client: WebhookClient,
 }
 
 impl WebhookEndpoint {
@@ -59,27 +57,11 @@ impl WebhookEndpoint {
             }
             None => client_config(ca_paths),
         };
-        let token = webhook.token.as_ref().map(|token| {
-            let mut token = HeaderValue::from_str(token.expose()).map_err(io::Error::other)?;
-            token.set_sensitive(true);
-            Ok::<_, io::Error>(token)
-        });
+        let token = webhook.token.as_ref().map(|token| token.expose());
         Ok(Self {
             webhook: webhook.clone(),
-            client: Client::new(tls, webhook.timeout)?,
-            token: token.transpose()?,
+            client: WebhookClient::new(webhook.endpoint.clone(), token, tls, webhook.timeout)?,
         })
-    }
-
-    async fn post(&self, lines: Bytes) -> io::Result<StatusCode> {
-        let mut request = Request::post(self.webhook.endpoint.clone())
-            .header(CONTENT_TYPE, "application/json")
-            .header(USER_AGENT, concat!("sarsen/", env!("CARGO_PKG_VERSION")));
-        if let Some(token) = &self.token {
-            request = request.header(AUTHORIZATION, token);
-        }
-        let request = request.body(lines).map_err(io::Error::other)?;
-        self.client.send(request).await
     }
 }
 
@@ -133,7 +115,7 @@ impl WebhookSender {
         loop {
             let endpoint = Arc::clone(&self.endpoint.read());
             let name = &endpoint.webhook.name;
-            let reason = match endpoint.post(lines.clone()).await {
+            let reason = match endpoint.client.post(lines.clone()).await {
                 Ok(status) if status.is_success() => {
                     if !self.is_healthy.swap(true, Ordering::Relaxed) {
                         tracing::info!(name, "webhook delivery recovered");

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::ClusterState;
-use http::{Method, Uri};
+use http::Uri;
+use http_client::WebhookClient;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::{definition, metric};
-use crate::outbound::send_request;
+use crate::outbound::REQUEST_TIMEOUT;
 
 /// Maximum number of delivery attempts.
 const ATTEMPTS_MAX: usize = 3;
@@ -45,10 +46,14 @@ pub async fn notify_finished_jobs(
 
 async fn post(url: Uri, token: Option<String>, payload: Value, tls: ClientConfig) {
     for _ in 0..ATTEMPTS_MAX {
-        let (token, document) = (token.clone(), payload.to_string().into());
-        let reason = match send_request(Method::POST, &url, token, document, &tls).await {
-            Ok((status, _)) if status.is_success() => return,
-            Ok((status, _)) => format!("the server returned {status}"),
+        let attempt = async {
+            let client =
+                WebhookClient::new(url.clone(), token.as_ref(), tls.clone(), REQUEST_TIMEOUT)?;
+            client.post(payload.to_string().into()).await
+        };
+        let reason = match attempt.await {
+            Ok(status) if status.is_success() => return,
+            Ok(status) => format!("the server returned {status}"),
             Err(error) => error.to_string(),
         };
         tracing::warn!(
