@@ -260,6 +260,7 @@ def find_secret(paths, variables=os.environ):
 
 # --- One drive ----------------------------------------------------------------------------------
 
+FORMAT_LEVEL = 8
 CHECKSUM_FIELD = b',\n  "checksum": "'
 DELETED_ENTRY = None
 OBJECT, MARKER, TOMBSTONE = 1, 2, 3
@@ -324,7 +325,7 @@ class Extent:
 
 def extents_of(tail):
     fields = FieldReader(tail)
-    if fields.number(1) != 1:
+    if fields.number(1) != FORMAT_LEVEL:
         raise Damaged("unknown metadata format")
     extents = []
     while not fields.done():
@@ -340,7 +341,10 @@ def read_identity(path):
     checksum = derive_key("sarsen drive identity v1", body).hex().encode()
     if not found or rest != checksum + b'"\n}\n':
         raise Damaged("sarsen.json is damaged")
-    return json.loads(text)
+    identity = json.loads(text)
+    if identity.get("level", 0) < FORMAT_LEVEL:
+        raise Damaged("the drive was written by an earlier development build")
+    return identity
 
 
 class Drive:
@@ -377,11 +381,8 @@ class Drive:
         self.deployment = uuid.UUID(identity["deployment"]).bytes
         self.id = uuid.UUID(identity["drive"]).bytes
         self.set = (identity["pool"], identity["set"])
-        self.drive_index, self.set_len = identity["place"], identity["data"] + identity["parity"]
-        self.material, self.cipher = self.deployment + self.id, None
-        if identity["format"] == 1:
-            return
-        self.material += derive_key("sarsen 2026-12-26 drives v1", secret or b"")
+        self.drive_index, self.set_len = identity["index"], identity["data"] + identity["parity"]
+        self.material = self.deployment + self.id + derive_key("sarsen 2026-12-26 drives v1", secret or b"")
         if self.key("sarsen drive key check v2")[:16].hex() != identity["check"]:
             raise Damaged("the drive is encrypted and the cluster secret is unavailable")
         self.cipher = algorithms.AES(self.key("sarsen drive stream v2"))
@@ -392,14 +393,13 @@ class Drive:
     def decrypt(self, key, data, mac_len, clear=0, position=b""):
         """Decrypts and verifies data that ends with its MAC. The first `clear` bytes are plaintext."""
         data, mac = bytes(data[:-mac_len]), bytes(data[-mac_len:])
-        if self.cipher:
-            data = data[:clear] + Cipher(self.cipher, modes.CTR(mac[:16])).decryptor().update(data[clear:])
+        data = data[:clear] + Cipher(self.cipher, modes.CTR(mac[:16])).decryptor().update(data[clear:])
         if keyed_hash(key, data + position)[:mac_len] != mac:
             raise Damaged("checksum mismatch")
         return data
 
     def decrypt_name(self, context, ciphertext):
-        return self.decrypt(self.key(context), ciphertext, 16) if self.cipher else ciphertext
+        return self.decrypt(self.key(context), ciphertext, 16)
 
     def decrypt_record(self, entry):
         """Decrypts a log record, starting at its length fields."""

@@ -1,11 +1,8 @@
 """Locked versions survive maintenance, a restore of the cluster state and wrong clocks."""
 
-import tarfile
-
 import pytest
 
-from harness import FIXTURES, KIB, Server, assert_error, body, wait_until
-from harness.admin_api import admin_request
+from harness import KIB, Server, body, wait_until
 from harness.cluster.clocks import HOUR
 from harness.cluster.state import run_state_command
 from harness.healing import PUBLIC_METRICS
@@ -31,31 +28,6 @@ def test_locks_survive_a_pool_move_and_a_rewrap():
         s3.delete_object(**put_version(s3, bucket, **lock_params("GOVERNANCE")), BypassGovernanceRetention=True)
         counts = [server.sample("node", f"sarsen_object_lock_{name}_total") for name in ("denials", "bypasses")]
         assert counts == [len(stored), 1]
-
-
-def assert_locks_need_finalize(server):
-    s3 = server.client()
-    bucket = versioned_bucket(server, s3)
-    for error in (
-        assert_error("InvalidRequest", s3.create_bucket, Bucket="locked", ObjectLockEnabledForBucket=True),
-        assert_error("InvalidRequest", set_default, s3, bucket),
-    ):
-        assert "admin update finalize" in error["Error"]["Message"]
-    assert_error("404", s3.head_bucket, Bucket="locked")
-    assert_error("InvalidRequest", put_version, s3, bucket, **lock_params("COMPLIANCE"))
-    admin_request(server, "POST", "update/finalize")
-    s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
-    set_default(s3, bucket, Mode="COMPLIANCE", Days=1)
-    for number in range(8):
-        assert_protected(s3, put_version(s3, bucket, str(number)))
-
-
-def test_drives_of_an_earlier_build_reject_locks_until_finalize():
-    server = Server(variables={"SARSEN_KMS_AUTO_ENCRYPTION": "off"})
-    with tarfile.open(FIXTURES / "drives/2026-12-31.tar.xz") as archive:
-        archive.extractall(server.home)
-    with server:
-        assert_locks_need_finalize(server)
 
 
 @pytest.mark.slow

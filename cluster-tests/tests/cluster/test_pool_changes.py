@@ -705,7 +705,7 @@ def test_pool_on_one_node_is_rejected_then_forced_lost_and_abandoned():
         # The old drives also stay out once the cluster has dropped the pool.
         restart_all(pools.drive_args[:1])
         wait_until(
-            "the pool is dropped", lambda: '"left":true' in (first.home / "pool0/1/sarsen.layout").read_text(), 60
+            "the pool is dropped", lambda: '"removed":true' in (first.home / "pool0/1/sarsen.layout").read_text(), 60
         )
         restart_all(pools.drive_args)
         assert_exits(extra, "pool was abandoned")

@@ -1,10 +1,11 @@
-"""Drives written by earlier builds must keep opening, with all their contents.
+"""Drives of every supported format level keep opening. Older ones are refused and left unchanged.
 
-Never regenerate an archive in `fixtures/drives`. After a format change, add one:
+Never regenerate the archive of a released level in `fixtures/drives`. For a new level, add one:
 
     cd cluster-tests && PYTHONPATH=. ../.venv/bin/python tests/drives/test_stored_formats.py NAME
 """
 
+import hashlib
 import json
 import subprocess
 import sys
@@ -12,16 +13,17 @@ import tarfile
 
 import pytest
 
-from harness import FIXTURES, KIB, MIB, SECRET, Server, assert_equal, assert_error, body
+from harness import FIXTURES, KIB, MIB, SECRET, Server, assert_equal, assert_error, body, wait_until
 from harness.admin_api import admin_request
 from harness.cli import ALIAS, client
-from harness.encryption import KEY, connect, sse_c_params
+from harness.encryption import KEY, assert_start_fails, connect, sse_c_params
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.iam import admin, policy, statement
 from harness.tls import TlsServer, install_certificate
 from harness.usage import wait_for_exact_usage
 
 ARCHIVES = FIXTURES / "drives"
+REMEDY = "`sarsen migrate`"
 # The archives contain open uploads, which must not expire however old the archives become.
 VARIABLES = {**PUBLIC_METRICS, "SARSEN_KMS_AUTO_ENCRYPTION": "off", "SARSEN_API_STALE_UPLOADS_EXPIRY": "1000000h"}
 MODES = {
@@ -149,12 +151,28 @@ def write_archive(name):
         subprocess.run(["tar", "--sparse", "-cJf", archive, "-C", server.home, *names], check=True)
 
 
-@pytest.mark.smoke
-@pytest.mark.parametrize("name", ["2026-12-31"])
-def test_drives_of_an_earlier_build_are_readable_and_healable(name):
-    server, secure = create_servers()
+def extract(name, directory):
     with tarfile.open(ARCHIVES / f"{name}.tar.xz") as archive:
-        archive.extractall(server.home)
+        archive.extractall(directory)
+
+
+def fingerprint(*directories):
+    """Returns the modification time of every entry, and the hash of every file."""
+    return {
+        path.relative_to(directory.parent): (
+            path.stat().st_mtime_ns,
+            path.is_file() and hashlib.sha256(path.read_bytes()).digest(),
+        )
+        for directory in directories
+        for path in directory.rglob("*")
+    }
+
+
+@pytest.mark.smoke
+@pytest.mark.parametrize("name", ["level-8"])
+def test_archived_drives_are_readable_and_healable(name):
+    server, secure = create_servers()
+    extract(name, server.home)
     expected = json.loads((server.home / "expected.json").read_text())
     with server:
         verify_cluster_state(server)
@@ -172,20 +190,42 @@ def test_drives_of_an_earlier_build_are_readable_and_healable(name):
             verify_objects(connect(secure))
             secure.stop()
         run_census(server)
-        assert_equal(admin_request(server.start(), "GET", "update/status")["formatLevel"], 1, "level before finalize")
-        # An earlier release would ignore the setting, and fail to parse the policy.
-        mc, other_service = client(server), {"Effect": "Allow", "Action": "sqs:*", "Resource": "*"}
-        (mc.home / "aws.json").write_text(json.dumps(policy(other_service)))
-        gated = [
-            ("config", "set", ALIAS, "api", "cors_allow_origin=null"),
-            ("policy", "create", ALIAS, "aws", "aws.json"),
-        ]
-        for command in gated:
-            mc.assert_fails("admin update finalize", "admin", *command)
-        assert admin_request(server, "POST", "update/finalize")["formatLevel"] > 1
-        mc("admin", *gated[1])
+        admin_request(server.start(), "POST", "update/finalize")
         server.stop()
         verify_cluster_state(server.start())
+
+
+@pytest.mark.parametrize("name", ["too-old", "too-old-unencrypted"])
+def test_too_old_drives_prevent_the_start_and_stay_unchanged(name):
+    server = Server()
+    extract(name, server.home)
+    wipe_drive(server.drives[0])
+    before = fingerprint(*server.drives)
+    assert_start_fails(server, REMEDY)
+    assert_equal(fingerprint(*server.drives), before)
+
+
+def test_too_old_drive_among_new_ones_stays_offline_and_unchanged():
+    with Server() as server:
+        drive = server.drives[0]
+        extract("too-old", server.home / "old")
+        old = server.home / "old" / drive.name
+        before = fingerprint(old)
+        server.client().create_bucket(Bucket="objects")
+        drive.rename(server.home / "removed")
+        old.rename(drive)
+        server.client().put_object(Bucket="objects", Key="attached", Body=SMALL)
+        wait_until("the attached drive is refused", lambda: REMEDY in server.log.read_text(), 60)
+        server.stop()
+        server.start().client().put_object(Bucket="objects", Key="restarted", Body=SMALL)
+        server.stop()
+        assert_equal(fingerprint(drive), before)
+
+
+def test_too_old_state_directory_prevents_the_start_and_stays_unchanged(tmp_path):
+    (tmp_path / "deployment.json").write_text(json.dumps({"deployment": "dededede-dede-dede-dede-dededededede"}))
+    server = Server(variables={"SARSEN_STATE_DIR": str(tmp_path)})
+    assert_start_fails(server, REMEDY, untouched=[tmp_path, *server.drives])
 
 
 if __name__ == "__main__":

@@ -2,9 +2,8 @@
 
 import subprocess
 import sys
-import tarfile
 
-from harness import FIXTURES, KIB, MIB, ROOT, Server, assert_equal, body, wait_until
+from harness import KIB, MIB, ROOT, Server, assert_equal, body, wait_until
 from harness.encryption import assert_not_on_disk, assert_start_fails
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.pools import assert_bucket_contents, decommission, fill, wait_for_migration
@@ -144,36 +143,3 @@ def test_secret_shares_move_to_the_remaining_pool_after_a_decommission():
         wipe_drive(server.drives[-1])
         server.start()
         assert_bucket_contents(s3, bucket, stored, "without the larger pool and with one drive replaced")
-
-
-def test_format_1_drives_still_serve_and_replacements_are_encrypted():
-    """The archive holds the drives of the last build without drive encryption, after a kill."""
-    server = Server(variables=PUBLIC_METRICS)
-    with tarfile.open(FIXTURES / "format-1.tar.xz") as archive:
-        archive.extractall(server.home)
-    stored = {"telltale/inline": body(1, KIB), "telltale/file": bytes(MIB), "telltale/late": body(2, KIB)}
-    wipe_drive(server.drives[0])
-    server.variables = {"SARSEN_CLUSTER_SECRET": "5a" * 32}
-    # Old drives must be opened to detect a wrong secret, through the cluster state. The new drive
-    # must not be encrypted with it.
-    assert_start_fails(server, "does not decrypt the drives", untouched=server.drives[:1])
-    server.variables = PUBLIC_METRICS
-    with server:
-        s3 = server.client()
-        assert_bucket_contents(s3, "old", stored, "on the format 1 drives")
-        assert_equal(
-            server.log.read_text().count("drive uses the unencrypted format"),
-            3,
-            "number of unencrypted format warnings",
-        )
-        for drive in server.drives[1:]:
-            stored |= fill(s3, "old", 5)
-            wait_healed(server)
-            server.stop()
-            run_census(server)
-            wipe_drive(drive)
-            server.start()
-        wait_healed(server)
-        assert_bucket_contents(s3, "old", stored, "on the replacement drives")
-        server.stop()
-        assert_not_on_disk(server, b"telltale", roots=server.drives)

@@ -375,7 +375,6 @@ async fn import_setting(
                 S3Error::new(ErrorCode::MalformedPolicy, error.to_string())
             };
             Policy::validate_for_bucket(&text, &owner).map_err(malformed)?;
-            iam::check_policy_level(&ctx.state, Some(&text))?;
             let guardrails = ctx.requester.guardrails().for_changes(&ctx.state);
             guardrails.check_bucket_policy(&ctx.state, &owner, &text)?;
             let policy = Some(text);
@@ -405,7 +404,7 @@ async fn import_setting(
             s3_types::parse_ownership_controls(file)?,
         ))),
         OBJECT_LOCK => prepare_object_lock(name, id, file, ctx).await?,
-        QUOTA => quota::to_command(bucket, &quota::parse(file)?, ctx.state.format_level),
+        QUOTA => quota::to_command(bucket, &quota::parse(file)?),
         _ => return Err(unknown()),
     };
     ctx.propose(command.for_bucket(name, id)).await

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use admin_types::config::{ConfigHelp, ConfigHistoryEntry, KeyHelp};
 use auth::{Action, Identity, Resource};
-use cluster_state::{Command, CommandError, FormatLevel, Revision, SettingsChange};
+use cluster_state::{Command, Revision, SettingsChange};
 use http::{HeaderValue, Method};
 use http_client::is_link_local_endpoint;
 use s3_types::{ErrorCode, Query, S3Error};
@@ -219,7 +219,6 @@ pub(crate) async fn update_settings(
     let mut settings = old.clone();
     change(&mut settings)?;
     settings.restore_secrets(&old).map_err(config_error)?;
-    check_format_level(&settings, ctx.state.format_level)?;
     check_new_endpoints(&settings, &old)?;
     let checked = ctx.deployment.validate_settings(&settings);
     checked.map_err(|reason| config_error(settings.replace_env_names(&reason)))?;
@@ -283,20 +282,6 @@ async fn check_other_administrator(ctx: &AdminContext) -> Result<(), S3Error> {
         "root_access=off would leave no administrator. Attach the consoleAdmin policy to an enabled \
          user, or run this command as an OIDC or LDAP administrator.",
     ))
-}
-
-/// Rejects the settings that nodes of an earlier release would ignore.
-fn check_format_level(settings: &Settings, level: FormatLevel) -> Result<(), S3Error> {
-    let variables = settings.to_env();
-    let is_too_new = |name: &String| match name.as_str() {
-        "API_CORS_ALLOW_ORIGIN" | "API_ROOT_ACCESS" => level < FormatLevel::OBJECT_LOCK,
-        "LIMITS_BLOCK_PUBLIC_ACCESS" | "LIMITS_MAX_RETENTION" => level < FormatLevel::TENANTS,
-        name => name.starts_with("NOTIFY_") && level < FormatLevel::DATA_SERVICES,
-    };
-    match variables.keys().any(is_too_new) {
-        true => Err(config_error(CommandError::FormatLevelTooLow.to_string())),
-        false => Ok(()),
-    }
 }
 
 async fn propose(change: SettingsChange, ctx: &AdminContext) -> Result<(), S3Error> {

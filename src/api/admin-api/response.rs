@@ -90,7 +90,6 @@ pub fn map_propose_error(error: &ProposeError) -> S3Error {
         CommandError::BucketExists => ErrorCode::BucketAlreadyOwnedByYou,
         CommandError::NoSuchBucket => ErrorCode::NoSuchBucket,
         CommandError::BucketDeleting => ErrorCode::OperationAborted,
-        CommandError::BucketsFull => ErrorCode::TooManyBuckets,
         CommandError::NoOtherPool => {
             let message = "The pool does not exist, or no other pool can take its objects.";
             return S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message);

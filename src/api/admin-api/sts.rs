@@ -151,7 +151,6 @@ impl StsHandler {
             };
         })?;
         Connection::of(parts)?.mark_authenticated();
-        iam::check_policy_level(&authenticated.state, request.policy.as_deref())?;
         let name = Credential::random().map_err(|_| ErrorCode::InternalError)?;
         let expiry = expiry_after(now, duration);
         let expiry = authenticated

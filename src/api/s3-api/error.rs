@@ -61,7 +61,7 @@ pub(crate) fn map_propose_error(error: &cluster_state::ProposeError) -> S3Error 
         ProposeError::Rejected(CommandError::BucketDeleting | CommandError::Conflict) => {
             ErrorCode::OperationAborted.into()
         }
-        ProposeError::Rejected(full @ (CommandError::BucketsFull | CommandError::Limit(_))) => {
+        ProposeError::Rejected(full @ CommandError::Limit(_)) => {
             S3Error::new(ErrorCode::TooManyBuckets, full.to_string())
         }
         ProposeError::Rejected(

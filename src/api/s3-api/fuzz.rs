@@ -6,11 +6,10 @@ use types::BucketId;
 use crate::archive::{tar_entries, zip_format};
 use crate::upload_id::UploadIds;
 
-/// Parses an upload ID, and checks that its tagged form is valid for one key only.
+/// Parses an upload ID, and checks that it is valid for one key only.
 pub fn upload_id(input: &[u8]) -> Option<()> {
     let (ids, bucket) = (UploadIds::new(&[7; 32]), BucketId::from_u64(1));
-    let mut id = ids.parse(bucket, "key", str::from_utf8(input).ok()?).ok()?;
-    id.is_tagged = true;
+    let id = ids.parse(bucket, "key", str::from_utf8(input).ok()?).ok()?;
     let text = ids.format(bucket, "key", id);
     assert_eq!(ids.parse(bucket, "key", &text).ok(), Some(id));
     assert!(ids.parse(bucket, "other", &text).is_err());

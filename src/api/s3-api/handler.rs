@@ -142,8 +142,7 @@ pub(crate) async fn find_upload(
     id: &str,
 ) -> Result<(SequenceNumber, Upload), S3Error> {
     let id = handler.upload_ids.parse(bucket, key.as_str(), id)?;
-    let upload = handler.store.multipart().find(bucket, key, id.seq).await;
+    let upload = handler.store.multipart().find(bucket, key, id).await;
     let upload = upload.map_err(|error| map_store_error(&error))?;
-    id.check(&upload.metadata)?;
-    Ok((id.seq, upload))
+    Ok((id, upload))
 }

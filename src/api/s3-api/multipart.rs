@@ -31,7 +31,7 @@ use crate::request::authorization::look_up;
 use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::S3Response;
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode, SseTarget};
-use crate::upload_id::{UploadId, parse_position};
+use crate::upload_id::parse_position;
 
 /// The largest part (S3 User Guide, "Multipart upload limits").
 pub(crate) const PART_MAX: u64 = 5 << 30;
@@ -89,7 +89,6 @@ pub(crate) async fn create(
     let class = op.new.storage_class;
     let mut metadata = ObjectMetadata {
         required_checksum: op.checksum.map(to_requirement),
-        has_tagged_id: true,
         ..new_metadata(op.new)
     };
     let sse_mode = sse::for_new_object(handler, &bucket, &op.key, req, &mut metadata).await?;
@@ -129,10 +128,6 @@ pub(crate) async fn create(
         let reason = "Encryption keys were rotated during the request. Please try again.";
         return Err(S3Error::new(ErrorCode::ServiceUnavailable, reason));
     }
-    let id = UploadId {
-        seq: id,
-        is_tagged: true,
-    };
     let id = handler.upload_ids.format(bucket.id(), op.key.as_str(), id);
     let document = s3_types::initiate_result(&op.bucket, &op.key, &id);
     let mut response =
@@ -323,10 +318,10 @@ pub(crate) async fn complete(
     let (req, document) = req.read_document(handler).await?;
     let mut requested = s3_types::parse_complete(&document)?;
     drop(document);
-    let presented = handler
+    let id = handler
         .upload_ids
         .parse(object.bucket, object.key.as_str(), &op.upload_id)?;
-    let (id, mut attempts) = (presented.seq, 0);
+    let mut attempts = 0;
     let (mut sse_mode, mut expiration, mut status);
     (expiration, status) = (None, None);
     let written = loop {
@@ -343,7 +338,6 @@ pub(crate) async fn complete(
             }
             found => found.map_err(|error| map_store_error(&error))?,
         };
-        presented.check(&upload.metadata)?;
         check_upload_retention(&bucket, &upload.metadata, &req)?;
         sse_mode = sse_for_completion(handler, object, &req, &upload, &mut requested).await?;
         let sse_mode = sse_mode.as_ref();
@@ -493,29 +487,17 @@ pub(crate) async fn abort(
     let id = handler
         .upload_ids
         .parse(bucket, op.key.as_str(), &op.upload_id)?;
-    if !id.is_tagged {
-        match handler
-            .store
-            .multipart()
-            .find(bucket, &op.key, id.seq)
-            .await
-        {
-            // An upload with damaged metadata is listed without a tag, and can only be aborted.
-            Err(store::Error::Damaged) => {}
-            upload => id.check(&upload.map_err(|error| map_store_error(&error))?.metadata)?,
-        }
-    }
     let aborted = handler
         .store
         .multipart()
-        .abort(bucket, &op.key, id.seq, req.now)
+        .abort(bucket, &op.key, id, req.now)
         .await;
     match aborted {
         // The tag proves that the upload existed, so this may be a retry after a lost response. But
         // success would suggest that the key is unchanged, which is false after a completion.
-        Err(store::Error::NoSuchUpload) if id.is_tagged => {
+        Err(store::Error::NoSuchUpload) => {
             let current = look_up(handler, bucket, &op.key, None).await?;
-            if current.is_some_and(|found| found.metadata.upload == Some(id.seq)) {
+            if current.is_some_and(|found| found.metadata.upload == Some(id)) {
                 return Err(ErrorCode::NoSuchUpload.into());
             }
         }
@@ -536,11 +518,7 @@ pub(crate) async fn list_uploads(
     for entry in &page.entries {
         match entry {
             ListedUpload::Upload(key, seq, upload) => {
-                let (seq, is_tagged) = (*seq, upload.metadata.has_tagged_id);
-                let id =
-                    handler
-                        .upload_ids
-                        .format(request.bucket, key, UploadId { seq, is_tagged });
+                let id = handler.upload_ids.format(request.bucket, key, *seq);
                 uploads.push((key, id, upload));
             }
             ListedUpload::Prefix(prefix) => prefixes.push(prefix.clone()),

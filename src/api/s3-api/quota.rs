@@ -226,7 +226,9 @@ mod tests {
         let name = || "abc".to_owned();
         let create = Command::CreateBucket {
             name: name(),
+            id: 1,
             created_ms: 1,
+            object_lock: false,
         };
         let set = Command::SetBucketQuota {
             name: name(),

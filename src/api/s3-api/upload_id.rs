@@ -1,12 +1,10 @@
 //! Upload IDs that cannot be guessed: `<sequence number as a UUID>.<tag>` (decision 0042).
 //!
 //! The tag is HMAC-SHA256 over the bucket ID, sequence number and key, truncated to 128 bits.
-//! Earlier builds issued the bare sequence number, which stays valid for their uploads only.
 
 use hmac::{Hmac, KeyInit, Mac};
 use s3_types::{ErrorCode, S3Error};
 use sha2::Sha256;
-use store::ObjectMetadata;
 use types::{BucketId, SequenceNumber, VersionId};
 
 /// Separates these tags from other uses of the key. Changing it invalidates all open uploads.
@@ -14,23 +12,6 @@ const LABEL: &[u8] = b"sarsen upload id v1";
 
 /// Issues and verifies upload IDs, alike on all nodes.
 pub(crate) struct UploadIds(Hmac<Sha256>);
-
-/// An upload ID from a request, with a valid tag or none.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct UploadId {
-    pub(crate) seq: SequenceNumber,
-    pub(crate) is_tagged: bool,
-}
-
-impl UploadId {
-    /// Fails with `NoSuchUpload` if the upload requires a tag and this ID has none.
-    pub(crate) fn check(self, upload: &ObjectMetadata) -> Result<(), S3Error> {
-        match self.is_tagged || !upload.has_tagged_id {
-            true => Ok(()),
-            false => Err(ErrorCode::NoSuchUpload.into()),
-        }
-    }
-}
 
 impl UploadIds {
     pub(crate) fn new(root: &[u8; 32]) -> Self {
@@ -46,12 +27,9 @@ impl UploadIds {
     }
 
     /// Returns the ID that clients see.
-    pub(crate) fn format(&self, bucket: BucketId, key: &str, id: UploadId) -> String {
-        let position = VersionId::Versioned(id.seq);
-        if !id.is_tagged {
-            return position.to_string();
-        }
-        let mac = self.mac(bucket, key, id.seq).finalize().into_bytes();
+    pub(crate) fn format(&self, bucket: BucketId, key: &str, seq: SequenceNumber) -> String {
+        let position = VersionId::Versioned(seq);
+        let mac = self.mac(bucket, key, seq).finalize().into_bytes();
         let tag = u128::from_be_bytes(std::array::from_fn(|i| mac[i]));
         format!("{position}.{tag:032x}")
     }
@@ -62,18 +40,14 @@ impl UploadIds {
         bucket: BucketId,
         key: &str,
         text: &str,
-    ) -> Result<UploadId, S3Error> {
+    ) -> Result<SequenceNumber, S3Error> {
         let seq = parse_position(text).ok_or(ErrorCode::NoSuchUpload)?;
-        let tag = text.split_once('.').map(|(_, tag)| tag);
-        if let Some(tag) = tag {
-            let tag = u128::from_str_radix(tag, 16).map_err(|_| ErrorCode::NoSuchUpload)?;
-            let verified = self
-                .mac(bucket, key, seq)
-                .verify_truncated_left(&tag.to_be_bytes());
-            verified.map_err(|_| ErrorCode::NoSuchUpload)?;
-        }
-        let is_tagged = tag.is_some();
-        Ok(UploadId { seq, is_tagged })
+        let (_, tag) = text.split_once('.').ok_or(ErrorCode::NoSuchUpload)?;
+        let tag = u128::from_str_radix(tag, 16).map_err(|_| ErrorCode::NoSuchUpload)?;
+        self.mac(bucket, key, seq)
+            .verify_truncated_left(&tag.to_be_bytes())
+            .map_err(|_| ErrorCode::NoSuchUpload)?;
+        Ok(seq)
     }
 }
 
@@ -91,21 +65,17 @@ mod tests {
 
     use super::*;
 
-    fn id(sequence: u64, is_tagged: bool) -> UploadId {
-        let seq = SequenceNumber::new(Epoch::new(0, 1), sequence);
-        UploadId { seq, is_tagged }
-    }
-
     #[test]
     fn a_tag_is_valid_for_one_cluster_bucket_key_and_upload() {
         let (ids, bucket) = (UploadIds::new(&[1; 32]), BucketId::from_u64(7));
-        let text = ids.format(bucket, "key", id(2, true));
+        let seq = SequenceNumber::new(Epoch::new(0, 1), 2);
+        let text = ids.format(bucket, "key", seq);
         // Computed with Python's hmac module. Open uploads depend on it.
         assert_eq!(
             text,
             "00000000-0000-0001-0000-000000000002.8727a35477646395eafdebfaf095ba69"
         );
-        assert_eq!(ids.parse(bucket, "key", &text), Ok(id(2, true)));
+        assert_eq!(ids.parse(bucket, "key", &text), Ok(seq));
         for rejected in [
             UploadIds::new(&[2; 32]).parse(bucket, "key", &text),
             ids.parse(BucketId::from_u64(8), "key", &text),
@@ -113,24 +83,9 @@ mod tests {
             ids.parse(bucket, "key", &text.replace("2.", "3.")),
             ids.parse(bucket, "key", &text[..text.len() - 1]),
             ids.parse(bucket, "key", &text[..37]),
+            ids.parse(bucket, "key", &text[..36]),
         ] {
             assert_eq!(rejected, Err(ErrorCode::NoSuchUpload.into()));
         }
-    }
-
-    #[test]
-    fn a_bare_id_opens_only_uploads_of_earlier_builds() {
-        let (ids, bucket) = (UploadIds::new(&[1; 32]), BucketId::from_u64(7));
-        let text = "00000000-0000-0001-0000-000000000002";
-        let bare = ids.parse(bucket, "key", text).unwrap();
-        assert_eq!(ids.format(bucket, "key", bare), text);
-        // An upload without metadata, as earlier builds stored it.
-        assert_eq!(bare.check(&ObjectMetadata::decode(&[1]).unwrap()), Ok(()));
-        let new = ObjectMetadata {
-            has_tagged_id: true,
-            ..ObjectMetadata::default()
-        };
-        let new = ObjectMetadata::decode(&new.encode()).unwrap();
-        assert!(bare.check(&new).is_err() && id(2, true).check(&new).is_ok());
     }
 }

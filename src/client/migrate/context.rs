@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::kms::MasterKeyStatus;
-use admin_types::update::UpdateStatus;
 use http::Method;
 use parking_lot::Mutex;
 use s3_client::{AdminRequest, ApiRequest, Error, S3Client, ServerKind};
@@ -18,9 +17,6 @@ use crate::objects::transfer::{Copier, KeyPair};
 use crate::report::Reporter;
 use crate::site::SiteInfo;
 use crate::state::STATE_BUCKET;
-
-/// The format level from which a deployment stores foreign versions.
-const FORMAT_LEVEL_MIN: u8 = 4;
 
 /// How long a pass waits for a deployment that has stopped responding.
 const RESTART_TIME_MAX: Duration = Duration::from_secs(90);
@@ -158,14 +154,10 @@ impl Context {
                 "`{old}` and `{new}` are the same deployment: check `alias list`"
             )));
         }
-        match (source_info.kind(), target_info.kind()) {
-            (_, ServerKind::Sarsen) => check_format_level(&target).await?,
-            (ServerKind::Sarsen, _) => {}
-            _ => {
-                return Err(Error::Config(format!(
-                    "neither `{old}` nor `{new}` is a Sarsen deployment"
-                )));
-            }
+        if source_info.kind() != ServerKind::Sarsen && target_info.kind() != ServerKind::Sarsen {
+            return Err(Error::Config(format!(
+                "neither `{old}` nor `{new}` is a Sarsen deployment"
+            )));
         }
         let mut copier = Copier::new(Arc::clone(&reporter), target_info.kind());
         copier.overrides_changes |= options.own_data == OwnData::Overwrite;
@@ -274,19 +266,5 @@ impl Context {
             Ok(status) => status.encryption_error.or(status.decryption_error),
             Err(error) => Some(error.to_string()),
         }
-    }
-}
-
-/// Fails unless `target` stores foreign versions.
-async fn check_format_level(target: &S3Client) -> Result<(), Error> {
-    let name = target.name();
-    let request = AdminRequest::new(target, Method::GET, "update/status");
-    match request.read_document::<UpdateStatus>().await {
-        Ok((status, _)) if status.format_level >= FORMAT_LEVEL_MIN => Ok(()),
-        Ok(_) => Err(Error::Config(format!(
-            "`{name}` is below format level {FORMAT_LEVEL_MIN}: update it, then run `admin update \
-             finalize {name}`"
-        ))),
-        Err(error) => Err(error),
     }
 }

@@ -8,7 +8,7 @@
 
 use std::str;
 
-use drive::TooNew;
+use drive::{TooNew, TooOld};
 use futures_util::future::BoxFuture;
 use tokio::task::spawn_blocking;
 
@@ -19,7 +19,9 @@ use crate::secret::ClusterSecret;
 use crate::snapshot::{decode, encode};
 use crate::state::State;
 
-const MAGIC: &str = "sarsen ledger backup ";
+const MAGIC: &str = "sarsen state backup ";
+/// The start of every backup below the baseline format level.
+const TOO_OLD_MAGIC: &str = "sarsen ledger backup ";
 const FORMAT: &str = "1";
 const HASH_LEN: usize = 32;
 
@@ -35,6 +37,9 @@ pub enum BackupError {
     /// The state is above the format level that this release supports.
     #[error("the backup was {0}")]
     TooNew(TooNew),
+    /// The state is below the baseline format level.
+    #[error("the backup was {}", TooOld)]
+    TooOld,
     /// The file is corrupt or truncated.
     #[error("the backup is corrupt or truncated")]
     Corrupt,
@@ -59,6 +64,9 @@ impl<'a> Backup<'a> {
     ///
     /// Fails if the file is not an intact backup in a supported format.
     pub fn parse(file: &'a [u8]) -> Result<Self, BackupError> {
+        if file.starts_with(TOO_OLD_MAGIC.as_bytes()) {
+            return Err(BackupError::TooOld);
+        }
         let rest = file.strip_prefix(MAGIC.as_bytes());
         let rest = rest.ok_or(BackupError::NotABackup)?;
         let line = rest.split(|byte| *byte == b'\n').next();
@@ -101,7 +109,11 @@ impl<'a> Backup<'a> {
     }
 }
 
-fn encode_backup(cipher: &StateCipher, index: u64, state: &State) -> Result<Vec<u8>, Error> {
+pub(crate) fn encode_backup(
+    cipher: &StateCipher,
+    index: u64,
+    state: &State,
+) -> Result<Vec<u8>, Error> {
     let mut file = format!("{MAGIC}{FORMAT} {}\n", state.deployment).into_bytes();
     let record = cipher.encrypt(&file, index, &encode(state, state.format_level)?)?;
     file.extend(record);
@@ -142,7 +154,9 @@ mod tests {
         };
         let create = Command::CreateBucket {
             name: "photos".to_owned(),
+            id: 1,
             created_ms: 1,
+            object_lock: false,
         };
         state.apply(5, &create).unwrap();
         let file = encode_backup(&StateCipher::new(&secret), 9, &state).unwrap();
@@ -165,7 +179,11 @@ mod tests {
         error_for(&[&file[..], b"\n"].concat());
         assert_eq!(error_for(b"PK\x03\x04"), BackupError::NotABackup);
         assert_eq!(error_for(&file[..file.len() - 1]), BackupError::Corrupt);
-        let newer = [b"sarsen ledger backup 2", &file[22..]].concat();
+        assert_eq!(
+            error_for(b"sarsen ledger backup 1 d\n"),
+            BackupError::TooOld
+        );
+        let newer = [b"sarsen state backup 2", &file[21..]].concat();
         assert_eq!(
             error_for(&newer),
             BackupError::UnsupportedFormat("2".to_owned())

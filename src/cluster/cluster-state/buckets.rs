@@ -32,10 +32,8 @@ pub enum Versioning {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Encryption {
     /// SSE-S3: the server chooses the key.
-    #[serde(rename = "Server")]
     SseS3,
     /// SSE-KMS with the named master key, or with the default key if `None`.
-    #[serde(rename = "Named")]
     SseKms(Option<String>),
 }
 
@@ -81,9 +79,9 @@ impl BucketSetting {
             | Self::Cors(_)
             | Self::PublicAccessBlock(_)
             | Self::Ownership(_)
-            | Self::VersioningExclusions(_) => FormatLevel::OBJECT_LOCK,
-            Self::Notification(_) => FormatLevel::DATA_SERVICES,
-            Self::Quota { .. } => FormatLevel::TENANTS,
+            | Self::VersioningExclusions(_)
+            | Self::Notification(_)
+            | Self::Quota { .. } => FormatLevel::BASELINE,
             Self::Replication(change) => change.required_level(),
         }
     }
@@ -128,9 +126,8 @@ impl BucketSetting {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
     id: u64,
-    /// The epoch of the entry that created the bucket, unless that serves as its ID.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    created_epoch: Option<u64>,
+    /// The epoch of the entry that created the bucket.
+    created_epoch: u64,
     /// The creation time in Unix milliseconds.
     pub created_ms: u64,
     /// The versioning state.
@@ -144,7 +141,6 @@ pub struct Bucket {
     /// The tags, as key-value pairs.
     pub tags: Vec<(String, String)>,
     /// The bucket policy, as submitted.
-    #[serde(default)]
     pub policy: Option<String>,
     /// The restrictions on public policies and ACLs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -159,14 +155,12 @@ pub struct Bucket {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cors: Option<Shared<Vec<CorsRule>>>,
     /// The default encryption, for requests that specify none.
-    #[serde(default)]
     pub encryption: Option<Encryption>,
     /// The submitted `BucketKeyEnabled` value. It is only reported back, because a bucket key is
     /// always used.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket_key: Option<bool>,
     /// The maximum total size of all versions, in bytes.
-    #[serde(default)]
     pub quota: Option<u64>,
     /// The maximum number of versions, delete markers and open uploads.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -180,8 +174,6 @@ pub struct Bucket {
     /// Whether the bucket is closed to new writes while a deletion checks that it is empty.
     pub deleting: bool,
     /// The epoch at which `deleting` was last set.
-    #[serde(default)]
-    #[serde(rename = "closed")]
     pub closed_epoch: u64,
     /// The last principal, other than an administrator, that created or enlarged it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -203,7 +195,7 @@ impl Bucket {
 
     /// Returns the epoch of the entry that created the bucket.
     pub fn created_epoch(&self) -> Epoch {
-        Epoch::from_u64(self.created_epoch.unwrap_or(self.id))
+        Epoch::from_u64(self.created_epoch)
     }
 
     /// Returns whether the bucket has a size limit or an object limit.
@@ -320,7 +312,7 @@ impl State {
     pub(crate) fn create_bucket(
         &mut self,
         epoch: Epoch,
-        id: Option<u64>,
+        id: u64,
         name: &str,
         created_ms: u64,
     ) -> Result<(), CommandError> {
@@ -328,8 +320,8 @@ impl State {
             return Err(CommandError::BucketExists);
         }
         let bucket = Bucket {
-            id: id.unwrap_or(epoch.as_u64()),
-            created_epoch: id.map(|_| epoch.as_u64()),
+            id,
+            created_epoch: epoch.as_u64(),
             created_ms,
             versioning: Versioning::Off,
             object_lock: None,
@@ -374,10 +366,10 @@ impl State {
         name: &str,
         id: u64,
         empty: bool,
-        since: Option<u64>,
+        since: u64,
     ) -> Result<(), CommandError> {
         let mut bucket = self.bucket_with_id_mut(name, id)?;
-        if since.is_some_and(|since| !bucket.deleting || bucket.closed_epoch > since) {
+        if !bucket.deleting || bucket.closed_epoch > since {
             return if empty {
                 Err(CommandError::Conflict)
             } else {
@@ -425,10 +417,12 @@ impl State {
 mod tests {
     use super::*;
 
-    fn create(name: &str) -> Command {
+    fn create(name: &str, id: u64) -> Command {
         Command::CreateBucket {
             name: name.into(),
+            id,
             created_ms: 1,
+            object_lock: false,
         }
     }
 
@@ -437,37 +431,31 @@ mod tests {
     #[test]
     fn deletion_is_rejected_if_bucket_was_reopened_during_check() {
         let mut state = State::default();
-        state.apply(5, &create("abc")).unwrap();
+        state.apply(5, &create("abc", 5)).unwrap();
         let close =
             |state: &mut State, index| state.close_bucket(Epoch::new(0, index), "abc", 5).unwrap();
         close(&mut state, 6);
         close(&mut state, 7);
-        state
-            .finish_bucket_deletion("abc", 5, false, Some(7))
-            .unwrap();
+        state.finish_bucket_deletion("abc", 5, false, 7).unwrap();
         assert_eq!(
-            state.finish_bucket_deletion("abc", 5, true, Some(6)),
+            state.finish_bucket_deletion("abc", 5, true, 6),
             Err(CommandError::Conflict)
         );
         close(&mut state, 10);
         assert_eq!(
-            state.finish_bucket_deletion("abc", 5, true, Some(6)),
+            state.finish_bucket_deletion("abc", 5, true, 6),
             Err(CommandError::Conflict)
         );
-        state
-            .finish_bucket_deletion("abc", 5, false, Some(6))
-            .unwrap();
+        state.finish_bucket_deletion("abc", 5, false, 6).unwrap();
         close(&mut state, 13);
-        state
-            .finish_bucket_deletion("abc", 5, true, Some(10))
-            .unwrap();
+        state.finish_bucket_deletion("abc", 5, true, 10).unwrap();
         assert!(state.buckets.is_empty());
     }
 
     #[test]
     fn change_for_another_bucket_id_is_refused() {
         let mut state = State::default();
-        state.apply(5, &create("abc")).unwrap();
+        state.apply(5, &create("abc", 5)).unwrap();
         let set_quota = |id| {
             let (name, quota) = ("abc".to_owned(), Some(1));
             Command::SetBucketQuota { name, quota }.for_bucket("abc", BucketId::from_u64(id))
@@ -484,7 +472,7 @@ mod tests {
     #[test]
     fn object_lock_requires_enabled_versioning_at_all_times() {
         let mut state = State::default();
-        state.apply(5, &create("abc")).unwrap();
+        state.apply(5, &create("abc", 5)).unwrap();
         let name = || "abc".to_owned();
         let lock = Command::SetBucketSetting {
             name: name(),
@@ -494,8 +482,6 @@ mod tests {
             let name = name();
             Command::SetVersioning { name, versioning }
         });
-        assert_eq!(state.apply(6, &lock), Err(CommandError::FormatLevelTooLow));
-        state.raise_level(FormatLevel::OBJECT_LOCK);
         let rejected = Err(CommandError::ObjectLockNeedsVersioning);
         assert_eq!(state.apply(7, &lock), rejected);
         assert_eq!(state.buckets["abc"].object_lock, None);
@@ -508,10 +494,10 @@ mod tests {
     #[test]
     fn recreated_bucket_gets_new_id() {
         let mut state = State::default();
-        state.apply(5, &create("abc")).unwrap();
+        state.apply(5, &create("abc", 5)).unwrap();
         let id = state.buckets["abc"].id();
         assert_eq!(
-            state.apply(6, &create("abc")),
+            state.apply(6, &create("abc", 6)),
             Err(CommandError::BucketExists)
         );
         let id_packed = id.as_u64();
@@ -533,11 +519,11 @@ mod tests {
             name: "abc".into(),
             id: id_packed,
             empty: true,
-            since: Some(7),
+            since: 7,
         };
         state.apply(9, &end).unwrap();
         assert_eq!(state.apply(10, &end), Err(CommandError::NoSuchBucket));
-        state.apply(11, &create("abc")).unwrap();
+        state.apply(11, &create("abc", 11)).unwrap();
         assert_ne!(state.buckets["abc"].id(), id);
     }
 }

@@ -29,61 +29,49 @@ use crate::transport::MESSAGE_LEN_MAX;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Initialises a new deployment.
-    #[serde(rename = "Form")]
     Bootstrap {
         /// The deployment's id, in UUID form.
         deployment: String,
         /// Every drive of every set.
         drives: Vec<PositionedDrive>,
         /// The owning pool of each slot. Empty if there is only one pool.
-        #[serde(default)]
-        #[serde(rename = "homes")]
         slot_owners: Vec<u16>,
     },
     /// Changes the pools or the ownership of slots.
     Pools(PoolChange),
     /// Leases all slots to one process.
-    #[serde(rename = "Grant")]
     GrantAllSlots {
         /// The node.
         node: u64,
         /// The random ID of the process, which changes with every start.
-        #[serde(rename = "start")]
         incarnation: u64,
     },
     /// Leases slots to processes, with the epoch of this entry.
-    #[serde(rename = "Lease")]
     GrantLeases {
         /// The slots for each process.
         grants: Vec<LeaseGrant>,
     },
     /// Assigns a new or erased drive to a position. It must be rebuilt before it counts toward
     /// quorum.
-    #[serde(rename = "Admit")]
     AdmitDrive {
         /// The drive and its position.
-        #[serde(rename = "seat")]
         drive: PositionedDrive,
     },
     /// Makes a drive count toward quorum, after its rebuild or after a restore cleared its
     /// assignment.
-    #[serde(rename = "Activate")]
     ActivateDrive {
         /// The drive and its position.
-        #[serde(rename = "seat")]
         drive: PositionedDrive,
     },
-    /// Replaces the root credential.
+    /// Replaces the root credential, and revokes root's sessions.
     SetRoot {
         /// The new credential.
         credential: Credential,
-        /// Set only in entries of earlier builds, which had no [`Command::PresentRoot`].
-        from_environment: bool,
         /// If set, the command is rejected unless this is the current credential.
-        #[serde(default)]
         replaces: Option<Credential>,
     },
-    /// A node started with this root credential in its environment.
+    /// A node started with this root credential in its environment. Revokes root's sessions if
+    /// that replaces the credential.
     PresentRoot {
         /// The node.
         node: u64,
@@ -92,29 +80,11 @@ pub enum Command {
         /// The nodes of which a majority must present the same credential.
         electorate: BTreeSet<u64>,
     },
-    /// Applies a [`Command::SetRoot`] or [`Command::PresentRoot`], and revokes root's sessions if
-    /// it replaces the credential. Entries of earlier builds lack this wrapper and keep them.
-    RotateRoot(Box<Command>),
     /// Creates a bucket.
     CreateBucket {
-        /// The validated bucket name.
-        name: String,
-        /// The creation time in Unix milliseconds. Informational only.
-        created_ms: u64,
-    },
-    /// Creates a bucket with versioning and object lock, so that it never exists without them.
-    CreateBucketWithLock {
         /// The bucket's name.
         name: String,
-        /// The creation time in Unix milliseconds.
-        created_ms: u64,
-    },
-    /// Creates a bucket with a random ID. The two commands above use the entry's epoch, which two
-    /// diverged copies of the cluster state would give to different buckets.
-    CreateBucketWithId {
-        /// The bucket's name.
-        name: String,
-        /// The bucket's ID.
+        /// A random ID, so that diverged copies of the cluster state never share one.
         id: u64,
         /// The creation time in Unix milliseconds.
         created_ms: u64,
@@ -136,9 +106,8 @@ pub enum Command {
         id: u64,
         /// Whether it was empty.
         empty: bool,
-        /// The epoch after which the emptiness check started. Absent in entries of earlier builds.
-        #[serde(default)]
-        since: Option<u64>,
+        /// The epoch after which the emptiness check started.
+        since: u64,
     },
     /// Enables or suspends versioning.
     SetVersioning {
@@ -168,7 +137,6 @@ pub enum Command {
         /// The encryption; `None` removes it.
         encryption: Option<Encryption>,
         /// See [`Bucket::bucket_key`](crate::Bucket::bucket_key).
-        #[serde(default)]
         bucket_key: Option<bool>,
     },
     /// Sets a bucket's quota.
@@ -242,12 +210,11 @@ pub enum Command {
         /// The new level.
         level: FormatLevel,
     },
-    /// A command above format level 1. [`ClusterState::propose`](crate::ClusterState::propose) adds
-    /// this wrapper.
+    /// A command above the baseline format level.
+    /// [`ClusterState::propose`](crate::ClusterState::propose) adds this wrapper.
     AtFormatLevel(LeveledCommand),
     /// Applies a command at most once, even if it is resent after a lost response.
     /// [`ClusterState::propose`](crate::ClusterState::propose) adds this wrapper.
-    #[serde(rename = "Once")]
     Deduplicated {
         /// A random request ID.
         id: u64,
@@ -257,10 +224,9 @@ pub enum Command {
         command: Box<Command>,
     },
     /// A change with the limits that apply to it. [`crate::ClusterState::propose`] wraps
-    /// every command in this; a log entry without it gets the small limits of earlier builds.
+    /// every command in this.
     Limited {
         /// The caller.
-        #[serde(rename = "by")]
         principal: Principal,
         /// The limits configured on the proposing node.
         limits: Limits,
@@ -278,8 +244,7 @@ impl Command {
         match self {
             Self::Deduplicated { command, .. }
             | Self::Limited { command, .. }
-            | Self::ForBucket { command, .. }
-            | Self::RotateRoot(command) => command.innermost(),
+            | Self::ForBucket { command, .. } => command.innermost(),
             Self::AtFormatLevel(it) => it.command().map_or(self, Self::innermost),
             Self::Bootstrap { .. }
             | Self::Pools(_)
@@ -290,8 +255,6 @@ impl Command {
             | Self::SetRoot { .. }
             | Self::PresentRoot { .. }
             | Self::CreateBucket { .. }
-            | Self::CreateBucketWithLock { .. }
-            | Self::CreateBucketWithId { .. }
             | Self::BeginDeleteBucket { .. }
             | Self::EndDeleteBucket { .. }
             | Self::SetVersioning { .. }
@@ -317,8 +280,6 @@ impl Command {
     pub fn configured_bucket(&self) -> Option<&str> {
         match self {
             Self::CreateBucket { name, .. }
-            | Self::CreateBucketWithLock { name, .. }
-            | Self::CreateBucketWithId { name, .. }
             | Self::SetVersioning { name, .. }
             | Self::SetBucketTags { name, .. }
             | Self::SetBucketPolicy { name, .. }
@@ -385,7 +346,6 @@ impl Command {
 pub enum PoolChange {
     /// Adds pools. They have no data to rebuild, so their drives count toward quorum at once. They
     /// receive slots in the next rebalance.
-    #[serde(rename = "Grow")]
     Expand {
         /// All drives of the new pools.
         drives: Vec<PositionedDrive>,
@@ -400,17 +360,14 @@ pub enum PoolChange {
         /// `true` to start, `false` to cancel.
         drain: bool,
         /// The proposer's time in Unix milliseconds. Informational only.
-        #[serde(default)]
         now_ms: u64,
     },
     /// Requests that slots are reassigned according to the space of the pools.
-    #[serde(rename = "Balance")]
     Rebalance,
     /// Pauses migration until the next expansion, drain or rebalance request.
     Stop,
     /// Records the layout with which all nodes were started. Decommissioned pools that it omits are
     /// removed; if one is configured again, it is added as a new pool.
-    #[serde(rename = "Name")]
     SetLayout {
         /// The serialised numbering of nodes and pools.
         layout: String,
@@ -419,7 +376,6 @@ pub enum PoolChange {
     },
     /// Assigns slots to other pools and starts migrating their keys. The lease of each slot gets a
     /// new epoch.
-    #[serde(rename = "Move")]
     StartMigration {
         /// Pairs of slot and destination pool.
         slots: Vec<(u16, u16)>,
@@ -427,7 +383,6 @@ pub enum PoolChange {
         balanced: bool,
     },
     /// Finishes the migration of slots whose leaseholders found no keys left in the source pool.
-    #[serde(rename = "EndMove")]
     FinishMigration {
         /// Pairs of slot and the lease epoch under which it was checked. Outdated epochs are
         /// ignored.
@@ -455,7 +410,6 @@ pub struct LeaseGrant {
     /// The node, or 0 to leave the slots unassigned.
     pub node: u64,
     /// The random ID of the process.
-    #[serde(rename = "start")]
     pub incarnation: u64,
     /// The slots.
     pub slots: Vec<u16>,

@@ -9,7 +9,6 @@ use crate::limits::LimitExceeded;
 pub enum CommandError {
     /// The deployment was already initialised.
     #[error("the deployment is already bootstrapped")]
-    #[serde(rename = "AlreadyFormed")]
     AlreadyBootstrapped,
     /// There is a bucket of that name.
     #[error("the bucket exists")]
@@ -33,18 +32,8 @@ pub enum CommandError {
     /// The bucket has the maximum number of remote targets.
     #[error("A bucket can have at most 16 remote targets. Remove unused ones first.")]
     TooManyRemoteTargets,
-    /// An entry of an earlier build exceeded that build's limit for buckets.
-    #[error(
-        "The size limit for buckets, with their policies and tags, has been reached. Remove \
-         unused buckets first."
-    )]
-    BucketsFull,
-    /// The root credential in the environment was revoked by an earlier rotation.
-    #[error("the root credential was revoked by an earlier rotation")]
-    Superseded,
     /// The pool already exists.
     #[error("the pool exists")]
-    #[serde(rename = "PoolKnown")]
     PoolExists,
     /// The pool does not exist, or no other pool can take over its slots.
     #[error("no such pool, or no other pool can take over its data")]
@@ -56,7 +45,6 @@ pub enum CommandError {
     PoolAbandoned,
     /// The position is assigned to another drive, or the drive to another position.
     #[error("the drive or its position is already assigned differently")]
-    #[serde(rename = "SeatTaken")]
     PositionConflict,
     /// There is no user of that name.
     #[error("no such user")]
@@ -75,22 +63,18 @@ pub enum CommandError {
     NameTaken,
     /// A concurrent change invalidated the command's precondition.
     #[error("conflict with a concurrent change; retry the request")]
-    #[serde(rename = "Overtaken")]
     Conflict,
     /// The access key is that of the root credential.
     #[error("the name is used by the root user")]
-    #[serde(rename = "NameOfRoot")]
     NameUsedByRoot,
     /// The policy is attached to a user or group.
     #[error("the policy is in use")]
-    #[serde(rename = "PolicyHeld")]
     PolicyInUse,
     /// The group has members.
     #[error("the group has members")]
     GroupNotEmpty,
     /// The requested state is already in effect.
     #[error("nothing would change")]
-    #[serde(rename = "NothingChanges")]
     NoChange,
     /// The change exceeds a fixed limit: of one log entry, the settings or the built-in keyring.
     #[error("the change, the settings or the built-in keyring would be too large")]

@@ -23,13 +23,10 @@ pub(crate) struct ApplyResult {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Outcome {
     /// The command took effect.
-    #[serde(rename = "Made")]
     Applied,
     /// The state machine rejected the command.
-    #[serde(rename = "Refused")]
     Rejected(CommandError),
     /// The command was skipped, because the result of an earlier attempt may have been evicted.
-    #[serde(rename = "Late")]
     Expired,
 }
 
@@ -42,10 +39,8 @@ impl From<Result<(), CommandError>> for Outcome {
 /// The results of the most recent commands, with their request IDs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub(crate) struct DedupTable {
-    #[serde(rename = "kept")]
     results: VecDeque<(u64, ApplyResult)>,
     /// The log index of the most recently evicted result.
-    #[serde(rename = "forgotten")]
     last_evicted: u64,
 }
 

@@ -66,15 +66,9 @@ impl Command {
             Self::AtFormatLevel(leveled) => leveled.level,
             Self::Deduplicated { command, .. }
             | Self::Limited { command, .. }
-            | Self::ForBucket { command, .. }
-            | Self::RotateRoot(command) => command.required_level(),
+            | Self::ForBucket { command, .. } => command.required_level(),
             Self::Identity { change, .. } => change.required_level(),
-            Self::SetRollouts(_) => FormatLevel::ROLLOUTS,
             Self::SetBucketSetting { setting, .. } => setting.required_level(),
-            Self::CreateBucketWithLock { .. } => FormatLevel::OBJECT_LOCK,
-            Self::CreateBucketWithId { .. } => FormatLevel::RANDOM_IDS,
-            Self::Sites(_) => FormatLevel::STANDBY,
-            Self::SetRateLimit { .. } => FormatLevel::TENANTS,
             Self::Pools(
                 PoolChange::Expand { .. }
                 | PoolChange::Drain { .. }
@@ -87,8 +81,7 @@ impl Command {
                 | PoolChange::Progress { .. },
             )
             | Self::Keys(
-                KeysChange::Create(..)
-                | KeysChange::Rotated(..)
+                KeysChange::Rotated(..)
                 | KeysChange::Start(..)
                 | KeysChange::Advance(..)
                 | KeysChange::Cancel(..)
@@ -118,14 +111,17 @@ impl Command {
             | Self::AddSessionKey { .. }
             | Self::RevokeSessionKeys
             | Self::SetNodeCa(..)
-            | Self::RaiseFormatLevel { .. } => FormatLevel::INITIAL,
+            | Self::SetRollouts(_)
+            | Self::Sites(_)
+            | Self::SetRateLimit { .. }
+            | Self::RaiseFormatLevel { .. } => FormatLevel::BASELINE,
         }
     }
 
     /// Wraps the command in [`Command::AtFormatLevel`], unless every release knows it.
     pub(crate) fn with_level(self) -> Self {
         match self.required_level() {
-            FormatLevel::INITIAL => self,
+            FormatLevel::BASELINE => self,
             level => Self::AtFormatLevel(LeveledCommand {
                 level,
                 command: Some(Box::new(self)),
@@ -145,11 +141,10 @@ impl Command {
 impl IdentityChange {
     fn required_level(&self) -> FormatLevel {
         match self {
-            Self::SetServiceAccount { key, .. } if key.federated.is_some() => FormatLevel(2),
-            Self::SetLdapUser { .. } | Self::RecordLdapLookups { .. } => FormatLevel::TENANTS,
             Self::SetUser { .. }
             | Self::SetSecret { .. }
-            | Self::SyncLdapUser { .. }
+            | Self::SetLdapUser { .. }
+            | Self::RecordLdapLookups { .. }
             | Self::EnableUser { .. }
             | Self::RemoveUser { .. }
             | Self::RevokeSessions { .. }
@@ -163,7 +158,7 @@ impl IdentityChange {
             | Self::AddGroupMembers { .. }
             | Self::RemoveGroupMembers { .. }
             | Self::EnableGroup { .. }
-            | Self::RemoveGroup { .. } => FormatLevel::INITIAL,
+            | Self::RemoveGroup { .. } => FormatLevel::BASELINE,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Checks that data written by earlier builds still opens and yields the same state.
+//! Checks that the stored formats do not change by accident.
 //!
 //! The files are described in `golden/README.md`.
 
@@ -8,25 +8,26 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use drive::{Drive, MemoryDrive, MetaWrite};
+use openraft::RaftSnapshotBuilder;
+use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::backup::Backup;
+use crate::backup::{Backup, encode_backup};
 use crate::dedup::ApplyResult;
-use crate::raft::Entry;
+use crate::mirror::Mirror;
+use crate::raft::{self, Entry, Vote};
+use crate::record_cipher::StateCipher;
 use crate::recovery::LocalRaftState;
 use crate::secret::ClusterSecret;
 use crate::view::StateImage;
 
-const ENTRIES: &str = include_str!("golden/format-1/entries.jsonl");
-const OUTCOMES: &str = include_str!("golden/format-1/outcomes.jsonl");
-const IMAGE: &str = include_str!("golden/format-1/image.json");
-const DRIVE: &str = include_str!("golden/format-1/drive.json");
-const BACKUP: &[u8] = include_bytes!("golden/format-1/backup.bin");
-
-/// Fields that only cache a derived value. A later build may drop them.
-const DERIVED_FIELDS: [&str; 1] = ["/state/identities/spare"];
+const ENTRIES: &str = include_str!("golden/level-8/entries.jsonl");
+const OUTCOMES: &str = include_str!("golden/level-8/outcomes.jsonl");
+const IMAGE: &str = include_str!("golden/level-8/image.json");
+const DRIVE: &str = include_str!("golden/level-8/drive.json");
+const BACKUP: &[u8] = include_bytes!("golden/level-8/backup.bin");
 
 fn secret() -> ClusterSecret {
     ClusterSecret::from_bytes([7; 32])
@@ -42,9 +43,7 @@ fn assert_contains(actual: &Value, golden: &Value, path: &str) {
         (Value::Object(actual), Value::Object(golden)) => {
             for (name, golden) in golden {
                 let path = format!("{path}/{name}");
-                if !DERIVED_FIELDS.contains(&path.as_str()) {
-                    assert_contains(actual.get(name).unwrap_or(&Value::Null), golden, &path);
-                }
+                assert_contains(actual.get(name).unwrap_or(&Value::Null), golden, &path);
             }
         }
         (Value::Array(actual), Value::Array(golden)) => {
@@ -116,25 +115,9 @@ fn backup_decrypts() {
 }
 
 #[test]
-fn later_commands_replay_on_the_first_image() {
-    let entries = include_str!("golden/format-2/entries.jsonl");
-    let outcomes = include_str!("golden/format-2/outcomes.jsonl");
-    let expected = include_str!("golden/format-2/image.json");
-    let mut image: StateImage = parse(IMAGE);
-    assert_eq!(entries.lines().count(), outcomes.lines().count());
-    for (line, outcome) in entries.lines().zip(outcomes.lines()) {
-        let entry: Entry = parse(line);
-        assert_preserves(&entry, line);
-        assert_eq!(image.apply(&entry), parse::<ApplyResult>(outcome));
-    }
-    assert_preserves(&image, expected);
-    assert_eq!(image.state, parse::<StateImage>(expected).state);
-}
-
-#[test]
-fn commands_of_level_2_apply_without_losing_a_field() {
+fn rollout_commands_apply_without_losing_a_field() {
     let mut state = parse::<StateImage>(IMAGE).state;
-    for (index, line) in (1000..).zip(include_str!("golden/format-3/commands.jsonl").lines()) {
+    for (index, line) in (1000..).zip(include_str!("golden/level-8/rollouts.jsonl").lines()) {
         let command = parse(line);
         assert_eq!(state.apply(index, &command), Ok(()));
         assert_preserves(&command, line);
@@ -145,10 +128,10 @@ fn commands_of_level_2_apply_without_losing_a_field() {
             );
         }
     }
-    assert_preserves(&state, r#"{"format_level":2,"rollouts":{"revision":8}}"#);
+    assert_preserves(&state, r#"{"rollouts":{"revision":8}}"#);
 }
 
-/// Applies one command per line to the first image, and asserts that none fails or loses a field.
+/// Applies one command per line to the image, and asserts that none fails or loses a field.
 fn apply_commands(first_index: u64, commands: &str) -> crate::State {
     let mut state = parse::<StateImage>(IMAGE).state;
     for (index, line) in (first_index..).zip(commands.lines()) {
@@ -160,8 +143,8 @@ fn apply_commands(first_index: u64, commands: &str) -> crate::State {
 }
 
 #[test]
-fn commands_of_level_3_apply_without_losing_a_field() {
-    let state = apply_commands(2000, include_str!("golden/format-4/commands.jsonl"));
+fn bucket_settings_apply_without_losing_a_field() {
+    let state = apply_commands(2000, include_str!("golden/level-8/bucket-settings.jsonl"));
     let lock = r#"{"default_retention":{"mode":"Compliance","period":{"Years":7}}}"#;
     let expected = format!(r#"{{"versioning":"Enabled","object_lock":{lock}}}"#);
     assert_preserves(&state.buckets["locked"], &expected);
@@ -171,8 +154,8 @@ fn commands_of_level_3_apply_without_losing_a_field() {
 }
 
 #[test]
-fn commands_of_level_6_apply_without_losing_a_field() {
-    let state = apply_commands(5000, include_str!("golden/format-7/commands.jsonl"));
+fn standby_commands_apply_without_losing_a_field() {
+    let state = apply_commands(5000, include_str!("golden/level-8/standby.jsonl"));
     let sites = r#"{"sites":{"standby":{"deleted_buckets":["y"]},"primary":{"complete_ms":10}}}"#;
     assert_preserves(&state, sites);
     let bucket = r#"{"replication":{"standby":{"id":8001,"identity":"b","since_ms":7,
@@ -183,24 +166,21 @@ fn commands_of_level_6_apply_without_losing_a_field() {
 
 #[test]
 fn object_quota_applies_and_outlasts_a_change_of_the_size_limit() {
-    let state = apply_commands(6000, include_str!("golden/format-8/quota.jsonl"));
+    let state = apply_commands(6000, include_str!("golden/level-8/quota.jsonl"));
     assert_preserves(&state.buckets["limited"], r#"{"quota":7,"object_quota":6}"#);
 }
 
 #[test]
 fn rate_limits_and_retained_quotas_keep_their_fields() {
-    let mut state = apply_commands(6000, include_str!("golden/format-8/tenants.jsonl"));
-    state
-        .finish_bucket_deletion("gone", 9000, true, None)
-        .unwrap();
+    let state = apply_commands(6000, include_str!("golden/level-8/tenants.jsonl"));
     let expected = r#"{"retained_quotas":[{"bucket":"gone","bytes":5,"objects":6}],
         "rate_limits":{"users":{"ann":{"requests":1,"bandwidth":2}},"buckets":{"*":{}}}}"#;
     assert_preserves(&state, expected);
 }
 
 #[test]
-fn ldap_commands_of_level_7_apply_without_losing_a_field() {
-    let state = apply_commands(6000, include_str!("golden/format-8/ldap.jsonl"));
+fn ldap_commands_apply_without_losing_a_field() {
+    let state = apply_commands(6000, include_str!("golden/level-8/ldap.jsonl"));
     let users = &state.identities.users;
     let first = r#"{"groups":["cn=y,o=z"],"ldap_groups":["cn=x,o=z","cn=y,o=z"],
         "lookup_failure":{"since_ms":3,"count":1,"suspension":"LookupFailed"}}"#;
@@ -210,8 +190,8 @@ fn ldap_commands_of_level_7_apply_without_losing_a_field() {
 }
 
 #[test]
-fn commands_of_level_5_apply_without_losing_a_field() {
-    let state = apply_commands(4000, include_str!("golden/format-6/commands.jsonl"));
+fn leveled_commands_apply_without_losing_a_field() {
+    let state = apply_commands(4000, include_str!("golden/level-8/bucket-id.jsonl"));
     let bucket = &state.buckets["random"];
     assert_eq!(bucket.id().as_u64(), 18_000_000_000_000_000_001);
     assert!(bucket.object_lock.is_some());
@@ -222,16 +202,8 @@ fn commands_of_level_5_apply_without_losing_a_field() {
 }
 
 #[test]
-fn commands_of_level_4_apply_without_losing_a_field() {
-    let mut state = parse::<StateImage>(IMAGE).state;
-    for (index, line) in (3000..).zip(include_str!("golden/format-5/commands.jsonl").lines()) {
-        let command: crate::Command = parse(line);
-        if line.contains("SetBucketSetting") {
-            assert_eq!(command.required_level(), drive::FormatLevel::DATA_SERVICES);
-        }
-        assert_eq!(state.apply(index, &command), Ok(()));
-        assert_preserves(&command, line);
-    }
+fn notification_and_replication_commands_apply_without_losing_a_field() {
+    let state = apply_commands(3000, include_str!("golden/level-8/replication.jsonl"));
     let rules = r#"{"notification":[{"filter":{"prefix":"p/","suffix":".jpg"}},{"id":""}]}"#;
     assert_preserves(&state.buckets["events"], rules);
     let replication = r#"{"replication":{"rules":[{"rule":{"id":"a"},"since_ms":5}],"targets":[{"id":2,
@@ -243,7 +215,7 @@ fn commands_of_level_4_apply_without_losing_a_field() {
 /// Real chunks are too large for a golden file, so this spells out their keys and manifest.
 #[tokio::test]
 async fn chunked_snapshot_opens() {
-    let cipher = crate::record_cipher::StateCipher::new(&secret());
+    let cipher = StateCipher::new(&secret());
     let mut records = drive_records();
     let name = "raft/snapshot";
     let (sequence, snapshot) = cipher.decrypt(name.as_bytes(), &records[name]).unwrap();
@@ -259,4 +231,49 @@ async fn chunked_snapshot_opens() {
         records.insert(key.to_owned(), encrypted);
     }
     assert_drive_yields_image(records).await;
+}
+
+/// Writes the files that derive from `entries.jsonl` to the directory `GOLDEN_OUTPUT`, if it is set.
+#[tokio::test]
+#[ignore = "a tool; see golden/README.md"]
+async fn write_derived_files() {
+    let Some(directory) = std::env::var_os("GOLDEN_OUTPUT").map(std::path::PathBuf::from) else {
+        return;
+    };
+    let write = |name: &str, bytes: Vec<u8>| std::fs::write(directory.join(name), bytes).unwrap();
+    let entries: Vec<Entry> = ENTRIES.lines().map(parse).collect();
+    let cipher = StateCipher::new(&secret());
+
+    let mut image = StateImage::default();
+    for entry in &entries {
+        image.apply(entry);
+    }
+    write("image.json", serde_json::to_vec(&image).unwrap());
+    image.state.leases.clear();
+    write(
+        "backup.bin",
+        encode_backup(&cipher, image.index(), &image.state).unwrap(),
+    );
+
+    let drive: Arc<dyn Drive> = Arc::new(MemoryDrive::at(0, 0));
+    let (mirror, records) = Mirror::open(vec![Arc::clone(&drive)], cipher)
+        .await
+        .unwrap();
+    let (mut log, mut machine) = raft::open(mirror, &records).unwrap();
+    let compacted = &entries[..entries.len() - 3];
+    let last = compacted.last().unwrap().log_id;
+    log.save_vote(&Vote::new(last.leader_id.term, last.leader_id.node_id))
+        .await
+        .unwrap();
+    log.save_committed(Some(last)).await.unwrap();
+    log.blocking_append(entries.clone()).await.unwrap();
+    machine.apply_entries(compacted);
+    machine.build_snapshot().await.unwrap();
+    log.purge(last).await.unwrap();
+    let records = drive.meta_scan(bytes::Bytes::new()).await.unwrap();
+    let encoded: BTreeMap<_, _> = records
+        .iter()
+        .map(|(key, value)| (String::from_utf8_lossy(key), STANDARD.encode(value)))
+        .collect();
+    write("drive.json", serde_json::to_vec_pretty(&encoded).unwrap());
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use drive::{Drive, FormatLevel};
+use drive::Drive;
 use futures_util::future::{BoxFuture, join_all};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
@@ -437,20 +437,11 @@ impl ClusterState {
     ) -> BoxFuture<'_, Result<(BucketId, Epoch), ProposeError>> {
         Box::pin(async move {
             let created_ms = self.now().as_millis();
-            if self.view().format_level < FormatLevel::RANDOM_IDS {
-                let command = if object_lock {
-                    Command::CreateBucketWithLock { name, created_ms }
-                } else {
-                    Command::CreateBucket { name, created_ms }
-                };
-                let epoch = self.propose_as(principal, command).await?;
-                return Ok((BucketId::new(epoch), epoch));
-            }
             let random =
                 getrandom::u64().map_err(|error| ProposeError::Unavailable(error.to_string()))?;
             // 0 stands for no bucket, and ranges of IDs need an exclusive end.
             let id = random.clamp(1, u64::MAX - 1);
-            let command = Command::CreateBucketWithId {
+            let command = Command::CreateBucket {
                 name,
                 id,
                 created_ms,

@@ -33,22 +33,12 @@ pub struct Identities {
     /// Policies by their names, without those that are built in.
     pub policies: IndexedMap<NamedPolicy>,
     /// Service accounts by their access keys.
-    #[serde(default)]
-    #[serde(rename = "keys")]
     pub service_accounts: IndexedMap<ServiceAccount>,
     /// The epoch at which root's sessions were last revoked.
-    #[serde(default)]
     pub sessions_since: u64,
     /// Session revocations of federated users.
-    #[serde(default)]
-    #[serde(rename = "guests")]
     pub federated: FederatedRevocations,
-    #[serde(default)]
-    #[serde(rename = "kinds")]
     pub(crate) kind_revocations: KindRevocations,
-    /// Used only to replay the size checks of earlier builds.
-    #[serde(default)]
-    pub(crate) spare: usize,
 }
 
 /// A local or LDAP user.
@@ -65,15 +55,13 @@ pub struct User {
     /// The modification time in Unix milliseconds. Informational only.
     pub changed_ms: u64,
     /// The epoch at which the user was created or their sessions were last revoked.
-    #[serde(default)]
     pub sessions_since: u64,
     /// The login name of an LDAP user, who has no secret key. `None` for a local user.
-    #[serde(default)]
     pub login: Option<String>,
-    /// All groups of an LDAP user, for policy conditions. Requires format level 7.
+    /// All groups of an LDAP user, for policy conditions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ldap_groups: Option<Shared<BTreeSet<String>>>,
-    /// Set while the lookups of an LDAP user fail. Requires format level 7.
+    /// Set while the lookups of an LDAP user fail.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lookup_failure: Option<LookupFailure>,
 }
@@ -95,7 +83,6 @@ pub struct NamedPolicy {
     /// The policy document.
     pub text: PolicyText,
     /// The epoch of the last write, which changes whenever the text does.
-    #[serde(rename = "entry")]
     pub revision: u64,
     /// The creation time in Unix milliseconds. Informational only.
     pub created_ms: u64,
@@ -120,11 +107,10 @@ pub struct ServiceAccount {
     pub name: String,
     /// A free-form description.
     pub description: String,
-    /// Set if the owner is a federated user, who has no record. Requires format level 2.
+    /// Set if the owner is a federated user, who has no record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub federated: Option<Box<FederatedGrant>>,
     /// The epoch of the last write. The value in a proposed command is ignored.
-    #[serde(rename = "entry")]
     pub revision: u64,
 }
 
@@ -172,16 +158,6 @@ pub enum IdentityChange {
         /// The user's access key and new secret key.
         credential: Credential,
     },
-    /// Creates or updates an LDAP user below format level 7.
-    #[serde(rename = "KnowUser")]
-    SyncLdapUser {
-        /// Their distinguished name.
-        name: String,
-        /// Their login name.
-        login: String,
-        /// The distinguished names of their groups. Those without policies are not kept.
-        groups: BTreeSet<String>,
-    },
     /// Creates or updates an LDAP user from the LDAP server's data, and ends any suspension.
     SetLdapUser {
         /// Their distinguished name.
@@ -211,28 +187,23 @@ pub enum IdentityChange {
         name: String,
     },
     /// Revokes all sessions of a user.
-    #[serde(rename = "EndSessions")]
     RevokeSessions {
         /// The user's access key, or `None` for root.
         owner: Option<String>,
     },
     /// Revokes all sessions of a federated user.
-    #[serde(rename = "EndSessionsOfGuest")]
     RevokeFederatedSessions {
         /// The user's name, or `None` for all federated users.
         name: Option<String>,
     },
     /// Revokes one owner's sessions of one kind.
-    #[serde(rename = "EndSessionsOfKind")]
     RevokeSessionsOfKind {
         /// The owner of the sessions.
-        #[serde(rename = "whose")]
         owner: RevocationTarget,
         /// The kind with which the sessions were issued.
         kind: String,
     },
     /// Creates or updates a service account.
-    #[serde(rename = "SetKey")]
     SetServiceAccount {
         /// The service account.
         key: Box<ServiceAccount>,
@@ -240,7 +211,6 @@ pub enum IdentityChange {
         replaces: Option<u64>,
     },
     /// Removes a service account.
-    #[serde(rename = "RemoveKey")]
     RemoveServiceAccount {
         /// The access key.
         name: String,
@@ -258,19 +228,15 @@ pub enum IdentityChange {
         name: String,
     },
     /// Changes the policies attached to a user or group.
-    #[serde(rename = "Assign")]
     AssignPolicies {
         /// The user or group.
-        #[serde(rename = "to")]
         target: PolicyTarget,
         /// Whether to replace, attach or detach.
-        #[serde(rename = "how")]
         mode: AssignMode,
         /// The policy names.
         policies: BTreeSet<String>,
     },
     /// Adds users to a group, creating it if necessary.
-    #[serde(rename = "Join")]
     AddGroupMembers {
         /// The group.
         group: String,
@@ -278,7 +244,6 @@ pub enum IdentityChange {
         users: BTreeSet<String>,
     },
     /// Removes users from a group.
-    #[serde(rename = "Leave")]
     RemoveGroupMembers {
         /// The group.
         group: String,
@@ -341,11 +306,6 @@ impl Identities {
                 let enabled = self.user_mut(&credential.access_key)?.enabled;
                 self.set_user(credential, enabled, epoch, now_ms)
             }
-            IdentityChange::SyncLdapUser {
-                name,
-                login,
-                groups,
-            } => self.sync_ldap_user(name, login, groups, epoch, now_ms),
             IdentityChange::SetLdapUser {
                 name,
                 login,

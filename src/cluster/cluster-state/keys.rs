@@ -21,7 +21,6 @@ const BUILT_IN_VERSIONS_MAX: usize = 5_000;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterKeyState {
     /// The key generation: the epoch of the last entry that required new bucket keys on all nodes.
-    #[serde(rename = "era")]
     pub key_generation: u64,
     /// The key generation of each master key's last rotation, by key name.
     pub rotated: BTreeMap<String, u64>,
@@ -38,11 +37,9 @@ pub struct MasterKeyState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RewrapJob {
     /// The access key that started the job.
-    #[serde(rename = "by")]
     pub requested_by: String,
     /// The key configuration of the node that accepted the job. A node with a different one must
     /// not run it.
-    #[serde(rename = "setup")]
     pub key_config: String,
     /// Selects the objects and their new key. If `None`, every outdated envelope is re-wrapped with
     /// the newest version of its own key.
@@ -110,8 +107,6 @@ pub enum RewrapJobState {
 /// A change to [`MasterKeyState`]. Variants are only ever added.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum KeysChange {
-    /// The built-in keyring gets a key that derives from the cluster secret. Only in old entries.
-    Create(String),
     /// Records that a master key has a new version.
     Rotated(String),
     /// Starts a job.
@@ -150,13 +145,12 @@ impl MasterKeyState {
 
     pub(crate) fn apply(&mut self, change: &KeysChange, epoch: u64) -> Result<(), CommandError> {
         match change {
-            KeysChange::Create(name) if self.built_in.contains(name) => {
+            KeysChange::CreateBuiltIn(name, _) if self.built_in.contains(name) => {
                 return Err(CommandError::NameTaken);
             }
-            KeysChange::Create(_) if self.built_in.len() >= BUILT_IN_MAX => {
+            KeysChange::CreateBuiltIn(..) if self.built_in.len() >= BUILT_IN_MAX => {
                 return Err(CommandError::Full);
             }
-            KeysChange::Create(name) => drop(self.built_in.insert(name.clone())),
             KeysChange::Rotated(name) => {
                 self.rotated.insert(name.clone(), epoch);
                 self.key_generation = epoch;
@@ -167,7 +161,7 @@ impl MasterKeyState {
                 return Err(CommandError::Full);
             }
             KeysChange::CreateBuiltIn(name, material) => {
-                self.apply(&KeysChange::Create(name.clone()), epoch)?;
+                self.built_in.insert(name.clone());
                 self.versions.make_mut().add(name, material, epoch);
             }
             KeysChange::RotateBuiltIn(name, material) => {

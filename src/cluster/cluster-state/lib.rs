@@ -29,7 +29,8 @@
 //! use cluster_state::{Command, State};
 //!
 //! let mut state = State::default();
-//! let create = Command::CreateBucket { name: "photos".to_owned(), created_ms: 0 };
+//! let name = "photos".to_owned();
+//! let create = Command::CreateBucket { name, id: 1, created_ms: 0, object_lock: false };
 //! assert!(state.apply(1, &create).is_ok());
 //! assert!(state.buckets.contains_key("photos"));
 //! assert!(state.apply(2, &create).is_err());
@@ -56,7 +57,6 @@ mod handle;
 mod identities;
 mod indexed_map;
 mod keys;
-mod legacy_limits;
 mod limits;
 mod links;
 mod member;
@@ -106,9 +106,7 @@ pub use keys::{
     KeyRotateSpec, KeysChange, MasterKeyState, RewrapJob, RewrapJobState, RewrapProgress,
 };
 pub use limits::{ANONYMOUS_PRINCIPAL, Limit, LimitExceeded, Limits, Principal, ROOT_PRINCIPAL};
-pub use mirror::{
-    PositionStore, RaftPosition, can_decrypt_records, can_read_records, without_failed_pools,
-};
+pub use mirror::{PositionStore, RaftPosition, can_read_records, without_failed_pools};
 pub use node_ca::{CaPhase, CaVersion, NodeCa};
 pub use policy_text::PolicyText;
 pub use pools::{MigrationStats, Pools, Transfer};

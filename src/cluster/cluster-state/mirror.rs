@@ -54,7 +54,7 @@ const SEQUENCE_GAP: u64 = 1 << 28;
 /// It holds the *lineage* ID, which changes whenever the node starts without an intact copy. A
 /// drive that was offline then keeps records of the old lineage, whose sequence numbers cannot be
 /// compared with the new ones.
-const LINEAGE_RECORD: &str = "opened";
+const LINEAGE_RECORD: &str = "lineage";
 
 /// A key and its encrypted value, as a drive stores them.
 pub(crate) type RawRecord = (Bytes, Bytes);
@@ -107,21 +107,6 @@ pub(crate) struct RecordChange {
     /// The content, or `None` to remove the record. A removal leaves no tombstone, so an offline
     /// drive may bring the record back.
     pub(crate) content: Option<Vec<u8>>,
-}
-
-/// Whether a drive holds a Raft record that `secret` decrypts.
-pub fn can_decrypt_records<'a>(
-    drive: &'a dyn Drive,
-    secret: &'a crate::ClusterSecret,
-) -> BoxFuture<'a, bool> {
-    Box::pin(async move {
-        let (cipher, stored) = (
-            StateCipher::new(secret),
-            drive.meta_scan(Bytes::from_static(PREFIX)),
-        );
-        let decrypts = |(name, record): &RawRecord| cipher.decrypt(name, record).is_some();
-        stored.await.is_ok_and(|stored| stored.iter().any(decrypts))
-    })
 }
 
 /// Whether a drive can return its copy of the cluster state.

@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_compressed_and_legacy_plain_policies() {
+    fn reads_compressed_and_plain_policies() {
         let text = r#""Effect": "Allow", "#.repeat(500);
         let current = serde_json::to_string(&PolicyText::new(&text)).unwrap();
         assert!(current.len() < text.len() / 10);

@@ -10,20 +10,16 @@ use crate::state::{PositionedDrive, State};
 
 /// Slot ownership, and the progress of decommissioning and rebalancing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
-#[serde(default)]
 pub struct Pools {
     /// The owning pool of each slot. Empty if the first pool owns all slots.
-    #[serde(rename = "homes")]
     pub slot_owners: Vec<u16>,
     /// The source pool of each slot that is being migrated.
-    #[serde(rename = "moves")]
     pub migrations: BTreeMap<u16, u16>,
     /// The pools that are being decommissioned, or have been.
     pub drained: BTreeSet<u16>,
     /// When each decommission started, in Unix milliseconds. Informational only.
     pub drained_since_ms: BTreeMap<u16, u64>,
     /// Whether slots must be reassigned.
-    #[serde(rename = "uneven")]
     pub needs_rebalance: bool,
     /// Whether an operator paused migration.
     pub stopped: bool,

@@ -81,7 +81,7 @@ const PURGED_KEY: &str = "purged";
 const END: &str = "end";
 const ENTRY: &str = "log/";
 /// Record with one byte: 1 while this node must not vote because a recovery has superseded its log.
-const REJOINING_KEY: &str = "newcomer";
+const REJOINING_KEY: &str = "rejoining";
 /// Empty record of a node that has seen an existing Raft group before it received a log.
 const SEEN_CLUSTER_KEY: &str = "seen-cluster";
 

@@ -403,7 +403,12 @@ mod tests {
         };
         for (name, index) in buckets {
             let (name, created_ms) = ((*name).to_owned(), 1);
-            let create = Command::CreateBucket { name, created_ms };
+            let create = Command::CreateBucket {
+                name,
+                id: *index,
+                created_ms,
+                object_lock: false,
+            };
             state.apply(*index, &create).unwrap();
         }
         let assignment = DriveAssignment {

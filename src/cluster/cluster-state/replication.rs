@@ -226,20 +226,19 @@ pub enum ReplicationChange {
 
 impl ReplicationChange {
     /// Returns the format level from which the change can be proposed.
-    pub fn required_level(&self) -> FormatLevel {
+    pub(crate) fn required_level(&self) -> FormatLevel {
         match self {
-            Self::AdvanceScan { scan, .. } if scan.skipped > 0 => FormatLevel::STANDBY,
             Self::StartRoutineScan { .. }
             | Self::Identify { .. }
             | Self::RecordMissedVersion(_)
-            | Self::RecordMissedDeletion(_) => FormatLevel::STANDBY,
-            Self::SetRules { .. }
+            | Self::RecordMissedDeletion(_)
+            | Self::SetRules { .. }
             | Self::Clear
             | Self::SetTarget { .. }
             | Self::RemoveTarget(_)
             | Self::StartResync { .. }
             | Self::RequestScan { .. }
-            | Self::AdvanceScan { .. } => FormatLevel::DATA_SERVICES,
+            | Self::AdvanceScan { .. } => FormatLevel::BASELINE,
         }
     }
 

@@ -1,6 +1,5 @@
 //! The quotas of deleted buckets. A tenant could otherwise remove a quota by recreating its bucket.
 
-use drive::FormatLevel;
 use serde::{Deserialize, Serialize};
 
 use crate::command::Command;
@@ -21,9 +20,7 @@ pub struct RetainedQuota {
 impl State {
     /// Keeps the quota of a bucket that is about to be removed.
     pub(crate) fn retain_quota(&mut self, name: &str) {
-        if self.format_level >= FormatLevel::TENANTS
-            && let Some(bucket) = self.buckets.get(name).filter(|bucket| bucket.has_quota())
-        {
+        if let Some(bucket) = self.buckets.get(name).filter(|bucket| bucket.has_quota()) {
             let retained = self.retained_quotas.make_mut();
             if retained.len() >= RETAINED_MAX {
                 retained.remove(0);
@@ -39,7 +36,7 @@ impl State {
     /// If `applied` has created a bucket, gives it the quota of its predecessor. An administrator
     /// starts without one.
     pub(crate) fn inherit_quota(&mut self, applied: &Command, principal: &Principal) {
-        if let Command::CreateBucketWithId { name, .. } = applied.innermost()
+        if let Command::CreateBucket { name, .. } = applied.innermost()
             && let Some(index) = self
                 .retained_quotas
                 .iter()

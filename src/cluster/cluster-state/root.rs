@@ -53,11 +53,11 @@ impl ClusterState {
     ) -> BoxFuture<'_, Result<Epoch, ProposeError>> {
         let own = (self.is_single_node() || self.is_in_active_pool(self.node)).then_some(self.node);
         let others = self.peers().into_iter().map(|(node, _)| node);
-        self.propose(Command::RotateRoot(Box::new(Command::PresentRoot {
+        self.propose(Command::PresentRoot {
             node: self.node,
             credential,
             electorate: others.chain(own).collect(),
-        })))
+        })
     }
 }
 
@@ -86,24 +86,25 @@ impl State {
             .map(|key| key.credential.access_key.as_str())
     }
 
-    /// Applies [`Command::RotateRoot`].
-    pub(crate) fn rotate_root(
+    /// Replaces the root credential and returns the previous one. A change revokes root's sessions.
+    fn replace_root(
         &mut self,
-        index: u64,
-        command: &Command,
-    ) -> Result<(), CommandError> {
-        let previous = self.root.clone();
-        self.apply(index, command)?;
-        if previous.is_none() || previous == self.root {
-            return Ok(());
+        epoch: Epoch,
+        next: Option<Credential>,
+    ) -> Result<Option<Credential>, CommandError> {
+        if self.root.is_some() && self.root != next {
+            let revoke = IdentityChange::RevokeSessions { owner: None };
+            self.identities
+                .make_mut()
+                .apply(&revoke, epoch.as_u64(), 0)?;
         }
-        let change = IdentityChange::RevokeSessions { owner: None };
-        self.apply(index, &Command::Identity { change, now_ms: 0 })
+        Ok(std::mem::replace(&mut self.root, next))
     }
 
     /// Applies [`Command::PresentRoot`]. The vote is recorded even if the name is refused.
     pub(crate) fn present_root(
         &mut self,
+        epoch: Epoch,
         node: u64,
         credential: &Credential,
         electorate: &BTreeSet<u64>,
@@ -129,7 +130,7 @@ impl State {
         {
             return Err(CommandError::NameTaken);
         }
-        let replaced = std::mem::replace(&mut self.root, next);
+        let replaced = self.replace_root(epoch, next)?;
         let previous = self.root_votes.agreed.replace(credential.clone());
         if previous.is_some_and(|previous| self.is_root_revoked(&previous)) {
             self.root_votes.displaced = replaced;
@@ -139,13 +140,12 @@ impl State {
 
     /// Replaces the root credential and revokes the previous one.
     ///
-    /// A revoked credential from the environment is rejected, or a rolling restart would switch
-    /// back and forth. `replaces`, if set, is the credential that authorized the change. It must
-    /// still be current, so that an old credential cannot override a newer rotation.
+    /// `replaces`, if set, is the credential that authorized the change. It must still be current,
+    /// so that an old credential cannot override a newer rotation.
     pub(crate) fn change_root(
         &mut self,
+        epoch: Epoch,
         credential: &Credential,
-        from_environment: bool,
         replaces: Option<&Credential>,
     ) -> Result<(), CommandError> {
         if replaces.is_some() && replaces != self.root.as_ref() {
@@ -155,14 +155,11 @@ impl State {
             return Ok(());
         }
         let is_full = self.revoked_roots.len() >= REVOKED_ROOTS_MAX;
-        if from_environment && self.is_root_revoked(credential) {
-            return Err(CommandError::Superseded);
-        }
         if self.is_name_taken(&credential.access_key) {
             return Err(CommandError::NameTaken);
         }
         self.root_votes.displaced = None;
-        let old = self.root.replace(credential.clone());
+        let old = self.replace_root(epoch, Some(credential.clone()))?;
         self.revoked_roots.retain(|old| old != credential);
         self.revoked_roots.extend(old.filter(|_| !is_full));
         Ok(())
@@ -180,10 +177,9 @@ mod tests {
         }
     }
 
-    fn set(secret: &str, from_environment: bool, replaces: Option<&str>) -> Command {
+    fn set(secret: &str, replaces: Option<&str>) -> Command {
         Command::SetRoot {
             credential: credential(secret),
-            from_environment,
             replaces: replaces.map(credential),
         }
     }
@@ -192,20 +188,17 @@ mod tests {
     fn start(state: &mut State, node: u64, nodes: u64, secret: &str) -> String {
         let electorate = (1..=nodes).collect();
         state
-            .present_root(node, &credential(secret), &electorate)
+            .present_root(Epoch::new(0, 1), node, &credential(secret), &electorate)
             .unwrap();
         state.root.clone().unwrap().secret_key
     }
 
     #[test]
-    fn root_sessions_end_only_when_a_new_entry_replaces_the_credential() {
-        let rotate = |command| Command::RotateRoot(Box::new(command));
-        let present = |node, secret| {
-            rotate(Command::PresentRoot {
-                node,
-                credential: credential(secret),
-                electorate: [1, 2, 3].into(),
-            })
+    fn root_sessions_end_only_when_an_entry_replaces_the_credential() {
+        let present = |node, secret| Command::PresentRoot {
+            node,
+            credential: credential(secret),
+            electorate: [1, 2, 3].into(),
         };
         let mut state = State::default();
         let steps = [
@@ -214,9 +207,8 @@ mod tests {
             (present(1, "second"), 0),
             (present(2, "second"), 4),
             (present(3, "second"), 4),
-            (rotate(set("third", false, Some("first"))), 4),
-            (rotate(set("third", false, Some("second"))), 7),
-            (set("from an earlier build", false, None), 7),
+            (set("third", Some("first")), 4),
+            (set("third", Some("second")), 7),
         ];
         for (index, (command, ended_at)) in (1..).zip(steps) {
             let _ = state.apply(index, &command);
@@ -247,7 +239,7 @@ mod tests {
         let mut state = State::default();
         start(&mut state, 1, 1, "leaked");
         for rotated in ["first", "second"] {
-            state.apply(1, &set(rotated, false, None)).unwrap();
+            state.apply(1, &set(rotated, None)).unwrap();
             assert_eq!(start(&mut state, 1, 1, "leaked"), rotated);
             assert_eq!(start(&mut state, 1, 1, "typo"), "typo");
             assert_eq!(start(&mut state, 1, 1, "another"), "another");
@@ -267,12 +259,10 @@ mod tests {
     #[test]
     fn environment_cannot_reinstate_revoked_credential() {
         let mut state = State::default();
-        state.apply(1, &set("one", true, None)).unwrap();
-        state.apply(2, &set("two", true, None)).unwrap();
-        let again = state.apply(3, &set("one", true, None));
-        assert_eq!(again, Err(CommandError::Superseded));
-        assert_eq!(state.root, Some(credential("two")));
-        state.apply(4, &set("one", false, None)).unwrap();
+        state.apply(1, &set("one", None)).unwrap();
+        state.apply(2, &set("two", None)).unwrap();
+        assert_eq!(start(&mut state, 1, 1, "one"), "two");
+        state.apply(4, &set("one", None)).unwrap();
         assert_eq!(
             state.root,
             Some(credential("one")),
@@ -283,10 +273,10 @@ mod tests {
     #[test]
     fn old_credential_cannot_replace_current_one() {
         let mut state = State::default();
-        state.apply(1, &set("one", true, None)).unwrap();
-        state.apply(2, &set("two", false, Some("one"))).unwrap();
+        state.apply(1, &set("one", None)).unwrap();
+        state.apply(2, &set("two", Some("one"))).unwrap();
         for secret in ["three", "two"] {
-            let late = state.apply(3, &set(secret, false, Some("one")));
+            let late = state.apply(3, &set(secret, Some("one")));
             assert_eq!(late, Err(CommandError::Conflict), "{secret}");
         }
         assert_eq!(state.root, Some(credential("two")));
@@ -297,12 +287,12 @@ mod tests {
         let mut state = State::default();
         for number in 0..REVOKED_ROOTS_MAX + 10 {
             let secret = number.to_string();
-            state.apply(1, &set(&secret, false, None)).unwrap();
+            state.apply(1, &set(&secret, None)).unwrap();
         }
         assert_eq!(state.revoked_roots.len(), REVOKED_ROOTS_MAX);
         for secret in ["7".to_owned(), (REVOKED_ROOTS_MAX + 1).to_string()] {
-            let old = state.apply(2, &set(&secret, true, None));
-            assert_eq!(old, Err(CommandError::Superseded), "{secret}");
+            let current = (REVOKED_ROOTS_MAX + 9).to_string();
+            assert_eq!(start(&mut state, 1, 1, &secret), current, "{secret}");
         }
     }
 
@@ -320,7 +310,7 @@ mod tests {
             .apply(1, &Command::Identity { change, now_ms })
             .unwrap();
         user.secret_key = "b".into();
-        let taken = state.change_root(&user, true, None);
+        let taken = state.change_root(Epoch::new(0, 2), &user, None);
         assert_eq!(taken, Err(CommandError::NameTaken));
     }
 }

@@ -3,17 +3,15 @@
 //! The secret is 32 random bytes, from which the encryption keys of the cluster state and the
 //! drives are derived. It is split over GF(2^8) (Shamir, "How to share a secret", 1979).
 //!
-//! A share is `format (1) ‖ threshold (1) ‖ x, from 1 (1) ‖ fingerprint (16) ‖ y (32)`. Format 1
-//! used random polynomials. Format 2 derives them from the secret, so a drive's share is
-//! deterministic and can be recreated at any time.
+//! A share is `format (1) ‖ threshold (1) ‖ x, from 1 (1) ‖ fingerprint (16) ‖ y (32)`. The
+//! polynomials derive from the secret, so a drive's share can be recreated at any time.
 
 use types::DeploymentId;
 use zeroize::Zeroizing;
 
 use crate::error::Error;
 
-const SHARE_FORMAT_V1: u8 = 1;
-const SHARE_FORMAT_V2: u8 = 2;
+const SHARE_FORMAT: u8 = 2;
 const LEN: usize = 32;
 
 /// The cluster secret. It is zeroized on drop, and deliberately has no `Debug`.
@@ -92,7 +90,6 @@ impl ClusterSecret {
             .collect();
         let x = (1..=u8::MAX).cycle().nth(drive_index).unwrap_or(1);
         Share {
-            format: SHARE_FORMAT_V2,
             threshold,
             x,
             fingerprint: self.fingerprint(),
@@ -103,7 +100,7 @@ impl ClusterSecret {
     /// Reconstructs the secret. Returns `None` if the shares are too few or inconsistent.
     pub fn combine(shares: &[Share]) -> Option<Self> {
         shares.iter().find_map(|first| {
-            let scheme = |share: &Share| (share.format, share.threshold, share.fingerprint);
+            let scheme = |share: &Share| (share.threshold, share.fingerprint);
             let mut chosen: Vec<&Share> = Vec::new();
             for share in shares.iter().filter(|share| scheme(share) == scheme(first)) {
                 if chosen.iter().all(|known| known.x != share.x) {
@@ -119,7 +116,6 @@ impl ClusterSecret {
 /// A Shamir share of the cluster secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Share {
-    format: u8,
     threshold: u8,
     x: u8,
     fingerprint: [u8; 16],
@@ -133,7 +129,7 @@ impl Share {
     /// Encodes the share for storage.
     pub fn encode(&self) -> Vec<u8> {
         [
-            &[self.format, self.threshold, self.x][..],
+            &[SHARE_FORMAT, self.threshold, self.x][..],
             &self.fingerprint,
             &self.y,
         ]
@@ -142,14 +138,11 @@ impl Share {
 
     /// Decodes a share. Returns `None` if the length or format is wrong.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let ([format @ (SHARE_FORMAT_V1 | SHARE_FORMAT_V2), threshold, x], rest) =
-            bytes.split_first_chunk()?
-        else {
+        let ([SHARE_FORMAT, threshold, x], rest) = bytes.split_first_chunk()? else {
             return None;
         };
         let (fingerprint, y) = rest.split_first_chunk()?;
         Some(Self {
-            format: *format,
             threshold: *threshold,
             x: *x,
             fingerprint: *fingerprint,

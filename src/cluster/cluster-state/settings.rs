@@ -15,7 +15,6 @@ const TEXT_LEN_MAX: usize = 16 << 10;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct Settings {
     /// The revision in effect.
-    #[serde(rename = "now")]
     pub current: Revision,
     /// Recent revisions, oldest first.
     pub history: Vec<Revision>,
@@ -46,7 +45,6 @@ pub enum SettingsChange {
     /// Replaces the settings. The `id` must be that of the current revision (compare-and-swap).
     Set(Revision),
     /// Removes one revision from the history, or all if `None`.
-    #[serde(rename = "Forget")]
     ClearHistory(Option<u64>),
 }
 

@@ -1,17 +1,17 @@
 //! Encoding of snapshots: JSON, compressed with gzip if it is large.
 //!
-//! Above format level 1, `"level" ‖ level (1 byte)` comes first. A release can therefore recognise
-//! a newer snapshot without knowing its encoding.
+//! `"level" ‖ level (1 byte)` comes first, so that a release can recognise a newer snapshot without
+//! knowing its encoding.
 
 use std::io::{self, Read, Write};
 
 use bytes::Bytes;
-use drive::{FormatLevel, TooNew};
+use drive::{FormatLevel, TooNew, TooOld};
 use flate2::Compression;
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::format_level::SUPPORTED_LEVEL;
@@ -66,27 +66,21 @@ impl Write for Encoder {
 
 /// Serialises an image or a state that is at format level `level`.
 pub(crate) fn encode(value: &impl Serialize, level: FormatLevel) -> Result<Vec<u8>, Error> {
-    let body = encode_body(value)?;
-    Ok(match level {
-        FormatLevel::INITIAL => body,
-        _ => [LEVEL_MAGIC, &[level.0], &body].concat(),
-    })
+    Ok([LEVEL_MAGIC, &[level.0], &encode_body(value)?].concat())
 }
 
-/// Returns the output of [`encode`] without its level, unless it is too new.
-fn strip_level(encoded: &[u8]) -> Result<&[u8], TooNew> {
-    match encoded.strip_prefix(LEVEL_MAGIC) {
-        Some([level, body @ ..]) => {
-            TooNew::check(FormatLevel(*level), SUPPORTED_LEVEL).map(|()| body)
-        }
-        _ => Ok(encoded),
-    }
+/// Splits the output of [`encode`] into its level and its body.
+fn split_level(encoded: &[u8]) -> Option<(FormatLevel, &[u8])> {
+    let (level, body) = encoded.strip_prefix(LEVEL_MAGIC)?.split_first()?;
+    Some((FormatLevel(*level), body))
 }
 
 /// Fails if the image in an [`EncodedSnapshot::record`] is too new.
 pub(crate) fn check_snapshot_record(record: &[u8]) -> Result<(), TooNew> {
     let image = record.splitn(2, |byte| *byte == b'\n').nth(1);
-    strip_level(image.unwrap_or_default()).map(drop)
+    image
+        .and_then(split_level)
+        .map_or(Ok(()), |(level, _)| TooNew::check(level, SUPPORTED_LEVEL))
 }
 
 fn encode_body(value: &impl Serialize) -> Result<Vec<u8>, Error> {
@@ -99,9 +93,12 @@ fn encode_body(value: &impl Serialize) -> Result<Vec<u8>, Error> {
     gzip.finish().map_err(Error::snapshot)
 }
 
-/// Reverses [`encode`]. Also reads plain JSON of any size, as earlier builds wrote it.
+/// Reverses [`encode`].
 pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, Error> {
-    let encoded = strip_level(encoded)?;
+    let (level, encoded) = split_level(encoded)
+        .filter(|(level, _)| *level >= FormatLevel::BASELINE)
+        .ok_or_else(|| Error::snapshot(TooOld))?;
+    TooNew::check(level, SUPPORTED_LEVEL)?;
     if !encoded.starts_with(GZIP_MAGIC) {
         return serde_json::from_slice(encoded).map_err(Error::snapshot);
     }
@@ -113,7 +110,7 @@ pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, Error> {
 
 /// Returns the uncompressed length of the output of [`encode`] (RFC 1952, 2.3.1: `ISIZE`).
 pub(crate) fn json_len(encoded: &[u8]) -> usize {
-    let encoded = strip_level(encoded).unwrap_or_default();
+    let (_, encoded) = split_level(encoded).unwrap_or_default();
     match encoded.last_chunk() {
         Some(len) if encoded.starts_with(GZIP_MAGIC) => u32::from_le_bytes(*len) as usize,
         _ => encoded.len(),
@@ -155,15 +152,8 @@ impl EncodedSnapshot {
     }
 
     pub(crate) fn read(record: Bytes) -> Result<Self, Error> {
-        /// The first format: one document, with each byte of the image as a number.
-        #[derive(Deserialize)]
-        struct Document {
-            meta: SnapshotMeta,
-            image: Vec<u8>,
-        }
         let Some(end) = record.iter().position(|byte| *byte == b'\n') else {
-            let old: Document = serde_json::from_slice(&record).map_err(Error::snapshot)?;
-            return Self::new(old.meta, &old.image);
+            return Err(Error::snapshot("the record has no metadata line"));
         };
         Ok(Self {
             meta: serde_json::from_slice(&record[..end]).map_err(Error::snapshot)?,
@@ -190,16 +180,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_current_and_legacy_snapshot_records() {
+    fn record_round_trips() {
         let stored = EncodedSnapshot::new(SnapshotMeta::default(), b"{\"a\":\n1}").unwrap();
-        let legacy = serde_json::json!({"meta": stored.meta, "image": stored.image.to_vec()});
-        let legacy = serde_json::to_vec(&legacy).unwrap();
-        for record in [stored.record.clone(), legacy.into()] {
-            let read = EncodedSnapshot::read(record).unwrap();
-            assert_eq!(
-                (read.meta, read.image),
-                (stored.meta.clone(), stored.image.clone())
-            );
+        let read = EncodedSnapshot::read(stored.record).unwrap();
+        assert_eq!((read.meta, read.image), (stored.meta, stored.image));
+    }
+
+    #[test]
+    fn image_below_the_baseline_is_refused() {
+        for image in [&b"1"[..], b"level\x071"] {
+            let error = decode::<u8>(image).unwrap_err();
+            assert!(error.to_string().contains("`sarsen migrate`"), "{error}");
         }
     }
 
@@ -210,7 +201,7 @@ mod tests {
             let leveled = encode(&text, SUPPORTED_LEVEL).unwrap();
             assert_eq!(json_len(&leveled), len);
             assert!(decode::<String>(&leveled).unwrap() == text);
-            let encoded = encode(&text, FormatLevel::INITIAL).unwrap();
+            let encoded = encode(&text, FormatLevel::BASELINE).unwrap();
             assert_eq!(encoded.len() < len, len > SMALL_LEN_MAX);
             assert_eq!(json_len(&encoded), len);
             assert!(decode::<String>(&encoded).unwrap() == text);

@@ -34,7 +34,6 @@ pub struct PositionedDrive {
     /// The set within the pool.
     pub set: u16,
     /// The drive's index within the set.
-    #[serde(rename = "place")]
     pub index: u8,
     /// The drive's id, in UUID form.
     pub drive: String,
@@ -48,15 +47,12 @@ pub struct DriveAssignment {
     pub drive: String,
     /// The epoch of the drive's admission. The highest one in a set is the set's membership epoch
     /// (commit rule 10, drive admission).
-    #[serde(rename = "admitted")]
     pub admitted_epoch: u64,
     /// Whether the drive counts toward quorum. `false` while it is being rebuilt.
-    #[serde(rename = "votes")]
     pub in_quorum: bool,
     /// Whether an operator accepted the drive although it lost acknowledged writes. Applies only to
     /// the next start of its node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[serde(rename = "trusted")]
     pub accept_stale: bool,
 }
 
@@ -66,10 +62,8 @@ pub struct Lease {
     /// The leaseholder's node, or 0 if the slot is unassigned.
     pub node: u64,
     /// The random ID of the leaseholder's process.
-    #[serde(rename = "start")]
     pub incarnation: u64,
     /// The packed epoch of the grant.
-    #[serde(rename = "grant")]
     grant_epoch: u64,
 }
 
@@ -114,43 +108,33 @@ pub struct State {
     pub generation: u16,
     /// The drive assignments, by pool, set and drive index.
     #[serde(with = "assignment_pairs")]
-    #[serde(rename = "seats")]
     pub assignments: BTreeMap<(u16, u16, u8), DriveAssignment>,
     /// The root credential.
     pub root: Option<Credential>,
     /// Root credentials that a rotation revoked. The environment cannot reinstate them.
-    #[serde(rename = "superseded")]
     pub revoked_roots: Vec<Credential>,
     /// The root credentials in the nodes' environments.
-    #[serde(default)]
     pub root_votes: RootVotes,
     /// The buckets, by name.
     pub buckets: IndexedMap<Bucket>,
     /// The leases, indexed by slot. Empty before the first grant.
     pub leases: Vec<Lease>,
     /// Slot ownership and migrations between pools.
-    #[serde(default)]
     pub pools: Pools,
     /// Users, groups and policies.
-    #[serde(default)]
     pub identities: Shared<Identities>,
     /// The keys that sign session tokens.
-    #[serde(default)]
     pub session_keys: Shared<SessionKeys>,
     /// Cluster-wide runtime settings.
-    #[serde(default)]
     pub settings: Shared<Settings>,
     /// Rotations of master keys, and re-wraps.
-    #[serde(default)]
     pub keys: Shared<MasterKeyState>,
     /// The serialised numbering of nodes and pools. Opaque to this crate.
-    #[serde(default)]
     pub layout: String,
     /// The CA of the node certificates.
     #[serde(default, skip_serializing_if = "NodeCa::is_initial")]
     pub node_ca: NodeCa,
     /// The highest level of the formats that nodes may write. It never decreases.
-    #[serde(default, skip_serializing_if = "FormatLevel::is_initial")]
     pub format_level: FormatLevel,
     /// The rolling update or restart, and the drained nodes.
     #[serde(default, skip_serializing_if = "RolloutState::is_initial")]
@@ -192,29 +176,20 @@ impl State {
             Command::ActivateDrive { drive } => self.activate_drive(drive)?,
             Command::SetRoot {
                 credential,
-                from_environment,
                 replaces,
-            } => self.change_root(credential, *from_environment, replaces.as_ref())?,
+            } => self.change_root(epoch, credential, replaces.as_ref())?,
             Command::PresentRoot {
                 node,
                 credential,
                 electorate,
-            } => self.present_root(*node, credential, electorate)?,
-            Command::RotateRoot(command) => self.rotate_root(index, command)?,
-            Command::CreateBucket { name, created_ms } => {
-                self.create_bucket(epoch, None, name, *created_ms)?
-            }
-            Command::CreateBucketWithLock { name, created_ms } => {
-                self.create_bucket(epoch, None, name, *created_ms)?;
-                self.update_bucket(name, Bucket::enable_object_lock)?
-            }
-            Command::CreateBucketWithId {
+            } => self.present_root(epoch, *node, credential, electorate)?,
+            Command::CreateBucket {
                 name,
                 id,
                 created_ms,
                 object_lock,
             } => {
-                self.create_bucket(epoch, Some(*id), name, *created_ms)?;
+                self.create_bucket(epoch, *id, name, *created_ms)?;
                 if *object_lock {
                     self.update_bucket(name, Bucket::enable_object_lock)?;
                 }

@@ -24,8 +24,6 @@ pub(crate) struct StateImage {
     pub(crate) state: State,
     pub(crate) last: Option<LogId>,
     pub(crate) membership: StoredMembership,
-    #[serde(default)]
-    #[serde(rename = "answered")]
     pub(crate) dedup: DedupTable,
 }
 
@@ -46,13 +44,13 @@ impl StateImage {
 
     fn apply_command(&mut self, index: u64, command: &Command) -> ApplyResult {
         let Command::Deduplicated { id, since, command } = command else {
-            let outcome = self.state.apply_entry(index, command).into();
+            let outcome = self.state.apply(index, command).into();
             return ApplyResult { index, outcome };
         };
         if let Some(applied) = self.dedup.find(*id, *since, index) {
             return applied;
         }
-        let outcome = self.state.apply_entry(index, command).into();
+        let outcome = self.state.apply(index, command).into();
         let applied = ApplyResult { index, outcome };
         self.dedup.insert(*id, applied.clone());
         applied
@@ -200,7 +198,9 @@ mod tests {
             log_id: log_id(1, 1, index),
             payload: EntryPayload::Normal(Command::CreateBucket {
                 name: format!("bucket-{index}"),
+                id: index,
                 created_ms: 1,
+                object_lock: false,
             }),
         }
     }

@@ -27,23 +27,18 @@ pub struct NodeStatus {
     /// The address for clients.
     pub address: String,
     /// Whether it is ready to hold slot leases.
-    #[serde(rename = "serves")]
     pub ready: bool,
     /// Whether it has too few writable drives to act as a Raft voter.
     pub lacks_drives: bool,
     /// Whether it has had no recent client requests.
     pub idle: bool,
     /// Its uptime in seconds.
-    #[serde(rename = "up_s")]
     pub uptime_s: u64,
     /// The nodes that it considers alive, including itself.
-    #[serde(rename = "hears")]
     pub live_nodes: BTreeSet<u64>,
     /// The index of the last Raft entry that it applied.
-    #[serde(rename = "applied")]
     pub applied_index: u64,
     /// Seconds since its cluster state was last known to be current.
-    #[serde(rename = "unheard_s")]
     pub staleness_s: u64,
     /// The failures of its self-check, each with cause and remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -57,7 +52,6 @@ pub struct NodeStatus {
     /// Its drives.
     pub drives: Vec<NodeDriveStatus>,
     /// The expiry of its public TLS certificate, in Unix seconds.
-    #[serde(rename = "certificate_ends")]
     pub certificate_expiry: Option<u64>,
     /// The version of the node CA that it has applied.
     pub node_ca: u64,
@@ -70,7 +64,6 @@ pub struct NodeStatus {
 #[serde(default)]
 pub struct NodeHealStatus {
     /// Whether the objects are not yet verified as healthy, or a problem has appeared since.
-    #[serde(rename = "amiss")]
     pub degraded: bool,
     /// The number of objects that the last scan could not heal.
     pub unhealed: u64,
@@ -89,7 +82,6 @@ pub struct NodeDriveStatus {
     /// The erasure set within the pool.
     pub set: u16,
     /// The index within the set.
-    #[serde(rename = "place")]
     pub index: u8,
     /// The drive's id.
     pub drive: String,
@@ -97,7 +89,6 @@ pub struct NodeDriveStatus {
     pub state: String,
     /// The reason why it is offline, or empty.
     #[serde(skip_serializing_if = "String::is_empty")]
-    #[serde(rename = "why")]
     pub offline_reason: String,
     /// Its size in bytes.
     pub total: u64,
@@ -216,7 +207,7 @@ mod tests {
         let values = [
             ("drives.0000", "[{\"spin\":7}]"),
             ("mood", "?"),
-            ("node", "{\"applied\":7,\"x\":[]}"),
+            ("node", "{\"applied_index\":7,\"x\":[]}"),
         ];
         let status = NodeStatus::from_key_values(values.into_iter());
         assert_eq!((status.applied_index, status.drives.len()), (7, 1));

@@ -59,9 +59,7 @@ pub enum Error {
     #[error("{0} is drained; run `sarsen admin node undrain` first")]
     Drained(String),
     /// The request needs a node that does not respond.
-    #[error(
-        "{0} is offline or restarting, or runs a release without rolling updates; retry when it is back"
-    )]
+    #[error("{0} is offline or restarting; retry when it is back")]
     Unavailable(String),
     /// A node runs a newer version than the target of an update.
     #[error(

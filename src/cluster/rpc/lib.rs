@@ -17,12 +17,12 @@
 //! ```
 //! use std::time::Duration;
 //!
-//! use proto::admin::{HealthRequest, HealthResponse};
+//! use proto::admin::{LockedKeysRequest, LockedKeysResponse};
 //! use rpc::{CallError, Peers};
 //! use types::NodeId;
 //!
-//! async fn fetch_health(peers: &Peers, node: NodeId) -> Result<HealthResponse, CallError> {
-//!     peers.call_admin(node, HealthRequest {}, Duration::from_secs(2)).await
+//! async fn locked_keys(peers: &Peers, node: NodeId) -> Result<LockedKeysResponse, CallError> {
+//!     peers.call_admin(node, LockedKeysRequest {}, Duration::from_secs(2)).await
 //! }
 //! ```
 

@@ -48,7 +48,7 @@ impl TargetDrive {
             |to: proto::DriveTarget| Some((codec::decode_position(to.position?)?, to.drive?, to));
         let (pos, id, to) = to.and_then(read).ok_or_else(malformed_request)?;
         let for_quorum = to.for_quorum;
-        // Epoch 0 skips the check; older releases do not send one.
+        // Epoch 0 skips the check, as queue scans require.
         if for_quorum
             && (1..server.admissions().get(pos).membership_epoch.as_u64())
                 .contains(&to.membership_epoch)

@@ -235,15 +235,9 @@ impl DriveClient {
     async fn heal_watermarks(&self) -> Result<HealWatermarks, Error> {
         let target = self.target()?;
         let mut client = self.client(&self.node.calls).await?;
-        match client.get_heal_watermarks(target).await {
-            Ok(marks) => {
-                codec::decode_heal_watermarks(marks.into_inner()).ok_or(MALFORMED_RESPONSE)
-            }
-            Err(status) if status.code() == tonic::Code::Unimplemented => {
-                Ok(HealWatermarks::default())
-            }
-            Err(status) => Err(self.map_status(&status)),
-        }
+        let marks = client.get_heal_watermarks(target).await;
+        let marks = marks.map_err(|status| self.map_status(&status))?;
+        codec::decode_heal_watermarks(marks.into_inner()).ok_or(MALFORMED_RESPONSE)
     }
 
     async fn scan(&self, scan: Scan, above: Option<&HealWatermarks>) -> Result<ScanPage, Error> {

@@ -374,14 +374,14 @@ async fn incompatible_protocol_version_is_reported() {
         .unwrap();
     tokio::spawn(connection);
     let request = http::Request::post("https://node-2/anything")
-        .header("x-sarsen-protocol-oldest", "7")
-        .header("x-sarsen-protocol", "8")
+        .header("x-sarsen-protocol-oldest", "8")
+        .header("x-sarsen-protocol", "9")
         .body(Body::empty())
         .unwrap();
     let response = sender.send_request(request).await.unwrap();
     let error = Status::from_header_map(response.headers()).unwrap();
     assert_eq!(error.code(), Code::FailedPrecondition);
-    let reason = "incompatible protocols: server supports 6 to 6, caller 7 to 8";
+    let reason = "incompatible protocols: server supports 7 to 7, caller 8 to 9";
     assert_eq!(error.message(), reason);
 }
 
@@ -519,7 +519,7 @@ async fn unknown_outcome_is_never_relayed_as_rejection() {
             peers.forward(NODE_2, call, TIMEOUT).await.unwrap_err(),
             received
         );
-        let unary = peers.call_admin(NODE_2, admin::HealthRequest {}, TIMEOUT);
+        let unary = peers.call_admin(NODE_2, admin::LockedKeysRequest {}, TIMEOUT);
         assert_eq!(unary.await.unwrap_err(), received);
     }
 }

@@ -54,8 +54,7 @@ pub use permit::{
 };
 pub use policy::{
     BUILT_IN, ConditionTrace, ConditionValues, Effect, JWT_CLAIMS, MalformedPolicy, Mismatch,
-    Network, Policy, StatementTrace, built_in, has_foreign_elements, is_condition_key,
-    wildcard_match,
+    Network, Policy, StatementTrace, built_in, is_condition_key, wildcard_match,
 };
 pub use session::{Session, SessionKey};
 pub use sigv2::ClaimV2;

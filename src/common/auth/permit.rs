@@ -32,7 +32,6 @@ pub enum Owner {
     User(String),
     /// A user of an external identity provider: a name that no local user can have, and the names
     /// of their policies.
-    #[serde(rename = "Guest")]
     Federated(String, BTreeSet<String>),
 }
 

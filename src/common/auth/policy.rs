@@ -25,7 +25,6 @@ pub use self::built_in::{BUILT_IN, built_in};
 use self::condition::Condition;
 pub use self::context::ConditionValues;
 use self::document::{Document, OneOrMany};
-pub use self::foreign::has_foreign_elements;
 use self::index::Index;
 pub use self::keys::JWT_CLAIMS;
 pub use self::network::Network;

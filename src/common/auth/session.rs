@@ -33,19 +33,15 @@ pub struct Session {
     pub owner: Owner,
     /// Distinguishes the session from revoked sessions of its owner, and from those of an earlier
     /// user with the same name.
-    #[serde(rename = "since")]
     pub generation: u64,
     /// Expiry time, in milliseconds since the Unix epoch.
-    #[serde(rename = "ends_ms")]
     pub expires_ms: u64,
     /// An inline policy that narrows the owner's permissions.
     pub policy: Option<String>,
     /// A label for revoking related sessions together (`TokenRevokeType`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[serde(rename = "kind")]
     pub revoke_type: Option<String>,
     /// The identity provider's claims by condition key, such as `jwt:sub`.
-    #[serde(default)]
     pub claims: BTreeMap<String, Vec<String>>,
 }
 

@@ -260,14 +260,13 @@ impl Envelope {
 
 #[cfg(test)]
 mod tests {
-    use types::Epoch;
 
     use super::*;
 
     fn context(bucket: u64, key: &str, metadata: &[(&str, &str)]) -> EnvelopeContext {
         let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
         let metadata: Vec<(String, String)> = metadata.iter().map(pair).collect();
-        let bucket = BucketId::new(Epoch::new(0, bucket));
+        let bucket = BucketId::from_u64(bucket);
         let key = ObjectKey::parse(key).unwrap();
         EnvelopeContext::new(DeploymentId::from_bytes([7; 16]), bucket, &key, &metadata)
     }

@@ -94,7 +94,6 @@ impl EtagCipher {
 
 #[cfg(test)]
 mod tests {
-    use types::Epoch;
 
     use super::*;
 
@@ -102,7 +101,7 @@ mod tests {
     fn etags_round_trip_and_differ_by_context() {
         let cipher = EtagCipher::new(&[1; 32]);
         let context = |bucket, key, part| EtagContext {
-            bucket: BucketId::new(Epoch::new(0, bucket)),
+            bucket: BucketId::from_u64(bucket),
             key,
             part,
         };

@@ -112,18 +112,13 @@ impl fmt::Debug for SequenceNumber {
     }
 }
 
-/// Identifies a bucket by a random number or, below format level 5, by the epoch of its creation.
+/// Identifies a bucket by a random number.
 ///
 /// A bucket that is deleted and re-created gets a new ID, so its old records never become visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketId(u64);
 
 impl BucketId {
-    /// Returns the ID of the bucket created by this Raft entry.
-    pub fn new(created: Epoch) -> Self {
-        Self(created.as_u64())
-    }
-
     /// Returns the number that prefixes every index key of the bucket.
     pub fn as_u64(self) -> u64 {
         self.0

@@ -8,7 +8,6 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum WriteSet {
     /// Any [`Geometry::write_quorum`](crate::Geometry::write_quorum) drives of the erasure set.
-    /// Records that predate write sets decode to this.
     Any,
     /// `quorum` of the drives that are not excluded.
     Members {

@@ -56,7 +56,6 @@ async fn execute(
         Request::ReadBinary(request) => Response::ReadBinary(pb::ReadBinaryResponse {
             data: updater.read_binary(request).await?,
         }),
-        Request::GetHealth(_) => Response::GetHealth(health(node)),
         Request::CanSpare(request) => Response::CanSpare(pb::CanSpareResponse {
             can_spare: node.can_spare(NodeId::new(request.node)),
         }),
@@ -129,14 +128,6 @@ pub(crate) fn activity(node: &LocalNode, request: pb::ActivityRequest) -> Vec<Ac
         node.sources.admission.meters().activity(scope),
         ACTIVITY_ENTRIES_MAX,
     )
-}
-
-fn health(node: &LocalNode) -> pb::HealthResponse {
-    let (online_drives, is_healed) = node.health_summary();
-    pb::HealthResponse {
-        online_drives: online_drives.to_proto(),
-        is_healed,
-    }
 }
 
 fn decode<T: Convert<P>, P>(field: P) -> Result<T, &'static str> {

@@ -54,7 +54,7 @@ pub fn build_info() -> BuildInfo {
         version: release::VERSION.to_owned(),
         platform: release::platform(),
         protocols: rpc::PROTOCOL_VERSIONS,
-        format_levels: FormatLevel::INITIAL.0..=FormatLevel::NEWEST.0,
+        format_levels: FormatLevel::BASELINE.0..=FormatLevel::NEWEST.0,
     }
 }
 

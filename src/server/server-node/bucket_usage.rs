@@ -45,13 +45,10 @@ pub struct UsageSnapshot {
     #[serde(skip)]
     distributions: Shared<BTreeMap<u64, ObjectDistribution>>,
     /// By bucket ID: bytes in the parts of open uploads.
-    #[serde(default)]
     parts: BTreeMap<u64, u64>,
     /// By bucket ID: overhead bytes and charged objects, as in [`UsageCounters`].
-    #[serde(default)]
     charges: Shared<BTreeMap<u64, [u64; 2]>>,
     /// By pool: the lowest parity of any object version.
-    #[serde(default)]
     pub(crate) lowest_parity: BTreeMap<u32, u32>,
 }
 

@@ -114,8 +114,7 @@ pub fn disable_core_dumps() {
 /// Master keys that need no configuration. An envelope names the version that it uses:
 ///
 /// - A tag and an ID: a random version in the cluster state.
-/// - Eight bytes: a version that derives from the cluster secret. The default key starts with one,
-///   and earlier builds created no others.
+/// - Eight bytes: a version that derives from the cluster secret. The default key starts with one.
 struct BuiltIn(Arc<ClusterState>);
 
 impl BuiltIn {

@@ -5,8 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use auth::Policy;
-use cluster_state::State;
 use futures_util::future::BoxFuture;
 use membership::Member;
 use server_telemetry::health::{HealthView, Phase, SetHealth, WriteBlocker};
@@ -37,8 +35,6 @@ struct StatusLog {
 /// Runs until the node begins to shut down.
 pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let state = node.cluster_state.view();
-        tokio::task::spawn_blocking(move || log_invalid_policies(&state));
         let mut log = StatusLog {
             offline_since: BTreeMap::new(),
             blocker: None,
@@ -65,15 +61,6 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
             log.update_healing(&health, node.is_healed(&live));
         }
     })
-}
-
-/// Logs the IAM policies that an earlier build accepted and that an import would now reject.
-fn log_invalid_policies(state: &State) {
-    for (policy, stored) in state.identities.policies.iter() {
-        if let Err(reason) = Policy::validate_for_identity(&stored.text.decompress()) {
-            tracing::warn!(policy, %reason, "stored policy is no longer valid; replace it");
-        }
-    }
 }
 
 impl StatusLog {

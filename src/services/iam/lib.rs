@@ -47,7 +47,6 @@ pub use error::{BUCKET_REGION, map_auth_error, map_kms_error};
 pub use guardrails::{Guardrails, exceeds_clock_skew};
 pub use incoming::{ConsoleRequest, IncomingBody};
 pub use key_owner::LDAP_PROVIDER;
-pub use policy_cache::check_policy_level;
 pub use request::{REQUEST_ID, current_request_id, new_request_id, request_span, span_request_id};
 pub use request_context::{ClientConnection, RequestContext, base_conditions};
 pub use request_info::{

@@ -6,9 +6,8 @@ use std::hash::Hash;
 use std::sync::Arc;
 
 use auth::{AccessKey, Identity, MalformedPolicy, Owner, Policy, PolicySet, built_in};
-use cluster_state::{CommandError, FormatLevel, State};
+use cluster_state::State;
 use parking_lot::{Mutex, RwLock};
-use s3_types::S3Error;
 use types::{BucketId, BucketName};
 
 use crate::guardrails::Guardrails;
@@ -196,23 +195,6 @@ impl PolicyCache {
             }
         };
         ok_or_log(name, policy)
-    }
-}
-
-/// Checks that every node can parse a policy that is about to be stored or put into a token.
-///
-/// # Errors
-///
-/// `InvalidRequest` if it needs a higher format level. A node of an earlier release would deny
-/// every request to which the policy applies.
-pub fn check_policy_level(state: &State, text: Option<&str>) -> Result<(), S3Error> {
-    match state.format_level < FormatLevel::OBJECT_LOCK
-        && text.is_some_and(auth::has_foreign_elements)
-    {
-        true => Err(S3Error::invalid_request(
-            CommandError::FormatLevelTooLow.to_string(),
-        )),
-        false => Ok(()),
     }
 }
 

@@ -110,7 +110,7 @@ fn end_deletion(name: &str, id: BucketId, empty: bool, since: u64) -> Command {
         name: name.to_owned(),
         id: id.as_u64(),
         empty,
-        since: Some(since),
+        since,
     }
 }
 

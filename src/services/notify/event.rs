@@ -205,7 +205,7 @@ mod tests {
 
     use super::*;
 
-    /// Entries that an earlier build queued must still be delivered.
+    /// Entries that the previous release queued must still be delivered.
     #[test]
     fn stored_event_keeps_decoding() {
         let stored = b"\x0a\x01n\x10\x02\x1a\x01b\x22\x01\x04\x2a\x01v\x30\x06\x3a\x01e\

@@ -119,15 +119,8 @@ impl Link {
         Ok(if_present(stored.await)?.is_some())
     }
 
-    pub(crate) fn can_propose(&self, change: &ReplicationChange) -> bool {
-        change.required_level() <= self.services.cluster_state.view().format_level
-    }
-
-    /// Commits a change. One that the format level does not allow yet is left out.
+    /// Commits a change.
     pub(crate) async fn propose(&self, change: ReplicationChange) -> Result<(), ProposeError> {
-        if !self.can_propose(&change) {
-            return Ok(());
-        }
         let command = Command::SetBucketSetting {
             name: self.bucket_name.clone(),
             setting: BucketSetting::Replication(change),

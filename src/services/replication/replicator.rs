@@ -391,10 +391,7 @@ impl RunningLink {
             if scan.ended_ms.is_none() {
                 return link.run_scan(scan).await;
             }
-            let mut request = ReplicationChange::StartRoutineScan { target, now_ms };
-            if !link.can_propose(&request) {
-                request = ReplicationChange::RequestScan { target, now_ms };
-            }
+            let request = ReplicationChange::StartRoutineScan { target, now_ms };
             while link.propose(request.clone()).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

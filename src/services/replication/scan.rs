@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{FormatLevel, ProposeError, ReplicationChange, Scan};
+use cluster_state::{ProposeError, ReplicationChange, Scan};
 use futures_util::{StreamExt, stream};
 use maintenance::{VersionPages, sync_leaseholders};
 use store::{ListedVersion, Receipt, ReceiptState};
@@ -115,10 +115,8 @@ impl Link {
     }
 
     async fn checkpoint(&self, scan: &Scan) -> Result<(), ProposeError> {
-        let (target, mut scan) = (self.target, scan.clone());
-        if self.services.cluster_state.view().format_level < FormatLevel::STANDBY {
-            scan.skipped = 0;
-        }
+        let target = self.target;
+        let scan = scan.clone();
         self.propose(ReplicationChange::AdvanceScan { target, scan })
             .await
     }

@@ -33,8 +33,7 @@ impl Site {
             "target": "arn", "delete_markers": true, "deletes": true,
             "existing_objects": existing_objects, "replica_modifications": true});
         let mut site = Self(State::default());
-        site.apply(json!({"RaiseFormatLevel": {"level": 6}}));
-        site.apply(json!({"Grant": {"node": 1, "start": 1}}));
+        site.apply(json!({"GrantAllSlots": {"node": 1, "incarnation": 1}}));
         site.create_bucket("b", BUCKET, 1);
         site.change(json!({"SetTarget": {"id": TARGET, "arn": "arn", "config": config}}));
         site.identify("one", ADDED_MS);
@@ -57,7 +56,7 @@ impl Site {
     }
 
     fn create_bucket(&mut self, name: &str, id: u64, created_ms: u64) {
-        self.apply(json!({"CreateBucketWithId":
+        self.apply(json!({"CreateBucket":
             {"name": name, "id": id, "created_ms": created_ms, "object_lock": true}}));
     }
 
@@ -348,6 +347,7 @@ fn bucket_owner_cannot_detach_the_standby_and_a_deletion_is_recorded() {
     let mut site = Site::new(true);
     site.change(json!("Clear"));
     site.change(json!({"RemoveTarget": BUCKET}));
-    site.apply(json!({"EndDeleteBucket": {"name": "b", "id": BUCKET, "empty": true}}));
+    site.apply(json!({"BeginDeleteBucket": {"name": "b", "id": BUCKET}}));
+    site.apply(json!({"EndDeleteBucket": {"name": "b", "id": BUCKET, "empty": true, "since": 1}}));
     assert!(site.0.sites.standby.unwrap().deleted_buckets.contains("b"));
 }

@@ -115,11 +115,7 @@ impl Record {
     /// Returns the level that a release must support to read this record.
     pub fn format_level(&self) -> FormatLevel {
         let first = self.metadata.first().copied();
-        let level = first.map_or(FormatLevel::INITIAL, FormatLevel);
-        match self.header.foreign {
-            Some(_) => level.max(FormatLevel::DATA_SERVICES),
-            None => level,
-        }
+        first.map_or(FormatLevel::BASELINE, FormatLevel)
     }
 }
 
@@ -160,7 +156,7 @@ pub enum VersionSelector {
     /// All records of the version that was created at this sequence number.
     CreatedAt(SequenceNumber),
     /// All records of the version with this ID, whenever they were created. Visits the key's whole
-    /// history, and needs [`FormatLevel::DATA_SERVICES`].
+    /// history.
     Id(SequenceNumber),
     /// All records of the null version.
     Null,

@@ -8,7 +8,6 @@ use std::sync::Arc;
 
 use crypto::Keystream;
 use subtle::ConstantTimeEq;
-use types::DeploymentId;
 use zeroize::Zeroizing;
 
 use crate::api::Identity;
@@ -30,40 +29,24 @@ impl Secret {
     /// Returns the value that a drive stores to recognize this secret. Without it, a wrong secret
     /// would make the whole drive look corrupt.
     pub(crate) fn key_check_value(&self, identity: &Identity) -> [u8; MAC_LEN] {
-        let material = key_material(identity, Some(self));
+        let material = key_material(identity, self);
         truncate_hash(&blake3::derive_key("sarsen drive key check v2", &material))
     }
-}
-
-/// Creates a deployment ID that marks all of the deployment's drives as encrypted.
-///
-/// This prevents a downgrade: an attacker who could pass a drive off as format 1 would get it
-/// rebuilt in plaintext.
-pub fn new_deployment_id(random: [u8; 10]) -> DeploymentId {
-    let tag = blake3::derive_key("sarsen sealed deployment v2", &random);
-    DeploymentId::from_bytes(truncate_hash(&[&random[..], &tag].concat()))
-}
-
-/// Returns whether the ID was created by [`new_deployment_id`].
-pub(crate) fn requires_encryption(deployment: DeploymentId) -> bool {
-    let [random @ .., _, _, _, _, _, _] = deployment.to_bytes();
-    new_deployment_id(random) == deployment
 }
 
 /// The keys of one drive.
 pub(crate) struct DriveKeys {
     material: Zeroizing<Vec<u8>>,
-    stream: Option<Arc<Keystream>>,
+    stream: Arc<Keystream>,
 }
 
 impl DriveKeys {
-    /// Derives a drive's keys. Without a secret these are format 1 keys, which are public and do
-    /// not encrypt.
-    pub(crate) fn new(identity: &Identity, secret: Option<&Secret>) -> Self {
+    /// Derives a drive's keys.
+    pub(crate) fn new(identity: &Identity, secret: &Secret) -> Self {
         let material = key_material(identity, secret);
         let key = Zeroizing::new(blake3::derive_key("sarsen drive stream v2", &material));
         Self {
-            stream: secret.map(|_| Arc::new(Keystream::new(&key))),
+            stream: Arc::new(Keystream::new(&key)),
             material,
         }
     }
@@ -72,15 +55,14 @@ impl DriveKeys {
     pub(crate) fn derive(&self, purpose: &str) -> SivKey {
         SivKey {
             hash: Zeroizing::new(blake3::derive_key(purpose, &self.material)),
-            stream: self.stream.clone(),
+            stream: Arc::clone(&self.stream),
         }
     }
 }
 
-fn key_material(identity: &Identity, secret: Option<&Secret>) -> Zeroizing<Vec<u8>> {
+fn key_material(identity: &Identity, secret: &Secret) -> Zeroizing<Vec<u8>> {
     let (deployment, drive) = (identity.deployment.to_bytes(), identity.drive.to_bytes());
-    let secret = secret.map_or(&[][..], |secret| &secret.0[..]);
-    Zeroizing::new([&deployment[..], &drive, secret].concat())
+    Zeroizing::new([&deployment[..], &drive, &secret.0[..]].concat())
 }
 
 /// A MAC and encryption key for one drive and purpose. Valid data from another drive or structure
@@ -88,7 +70,7 @@ fn key_material(identity: &Identity, secret: Option<&Secret>) -> Zeroizing<Vec<u
 #[derive(Clone)]
 pub(crate) struct SivKey {
     hash: Zeroizing<[u8; 32]>,
-    stream: Option<Arc<Keystream>>,
+    stream: Arc<Keystream>,
 }
 
 impl SivKey {
@@ -96,7 +78,7 @@ impl SivKey {
     pub(crate) fn child(&self, name: &[u8]) -> Self {
         Self {
             hash: Zeroizing::new(self.hash(name, &[])),
-            stream: self.stream.clone(),
+            stream: Arc::clone(&self.stream),
         }
     }
 
@@ -137,28 +119,23 @@ impl SivKey {
 
     /// Encrypts or decrypts in place, without verification.
     pub(crate) fn apply_keystream(&self, bytes: &mut [u8], clear_len: usize, hash: &[u8]) {
-        if let (Some(stream), Some(text)) = (&self.stream, bytes.get_mut(clear_len..)) {
-            stream.apply(truncate_hash(hash), text);
+        if let Some(text) = bytes.get_mut(clear_len..) {
+            self.stream.apply(truncate_hash(hash), text);
         }
     }
 
     /// Encrypts a value that has no hash field of its own, and appends a MAC of [`MAC_LEN`] bytes.
-    /// Format 1 keys return the plaintext.
     pub(crate) fn encrypt_with_mac(&self, plaintext: &[u8]) -> Vec<u8> {
         let mut encrypted = Vec::with_capacity(plaintext.len() + MAC_LEN);
         encrypted.extend_from_slice(plaintext);
-        if self.stream.is_some() {
-            let hash = self.encrypt(&mut encrypted, 0, &[]);
-            encrypted.extend_from_slice(&truncate_hash(&hash));
-        }
+
+        let hash = self.encrypt(&mut encrypted, 0, &[]);
+        encrypted.extend_from_slice(&truncate_hash(&hash));
         encrypted
     }
 
     /// Reverses [`Self::encrypt_with_mac`]. Returns `None` if verification fails.
     pub(crate) fn decrypt_with_mac(&self, encrypted: &[u8]) -> Option<Vec<u8>> {
-        if self.stream.is_none() {
-            return Some(encrypted.to_vec());
-        }
         let (text, hash) = encrypted.split_last_chunk::<MAC_LEN>()?;
         let mut text = text.to_vec();
         self.decrypt(&mut text, 0, &[], hash).then_some(text)
@@ -171,7 +148,7 @@ fn truncate_hash(hash: &[u8]) -> [u8; MAC_LEN] {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use types::DriveId;
+    use types::{DeploymentId, DriveId};
 
     use super::*;
 
@@ -191,7 +168,7 @@ pub(crate) mod tests {
 
     /// Returns the keys of a drive whose IDs repeat the given bytes.
     pub(crate) fn keys(deployment: u8, drive: u8) -> DriveKeys {
-        DriveKeys::new(&identity(deployment, drive), Some(&secret()))
+        DriveKeys::new(&identity(deployment, drive), &secret())
     }
 
     #[test]
@@ -212,11 +189,8 @@ pub(crate) mod tests {
         assert_eq!(try_decrypt(&key, encrypted, b"else", &hash), None);
         assert_eq!(try_decrypt(&key, encrypted, b"here", &[]), None);
         let other = Secret::new(&[1; 32]);
-        for secret in [None, Some(&other)] {
-            let key = DriveKeys::new(&identity(1, 2), secret).derive("a");
-            assert_eq!(try_decrypt(&key, encrypted, b"here", &hash), None);
-        }
         for key in [
+            DriveKeys::new(&identity(1, 2), &other).derive("a"),
             keys(9, 2).derive("a"),
             keys(1, 9).derive("a"),
             keys(1, 2).derive("b"),

@@ -9,32 +9,15 @@ use serde::{Deserialize, Serialize};
 pub struct FormatLevel(pub u8);
 
 impl FormatLevel {
-    /// The level of all data that names no level.
-    pub const INITIAL: Self = Self(1);
-    /// Adds rollouts to the cluster state.
-    pub const ROLLOUTS: Self = Self(2);
-    /// Adds object lock, lifecycle rules and the other bucket settings that came with them.
-    pub const OBJECT_LOCK: Self = Self(3);
-    /// Adds foreign versions, the durable queue, bucket notifications and bucket replication.
-    pub const DATA_SERVICES: Self = Self(4);
-    /// Adds random bucket IDs.
-    pub const RANDOM_IDS: Self = Self(5);
-    /// Adds standby sites, and the identity and missed changes of remote targets.
-    pub const STANDBY: Self = Self(6);
-    /// Adds rate limits, object quotas and the other state that isolates tenants.
-    pub const TENANTS: Self = Self(7);
+    /// The lowest level that this release can read. Only development builds wrote lower ones.
+    pub const BASELINE: Self = Self(8);
     /// The highest level that this release can read and write.
-    pub const NEWEST: Self = Self(7);
-
-    /// Whether this is [`Self::INITIAL`].
-    pub fn is_initial(&self) -> bool {
-        *self == Self::INITIAL
-    }
+    pub const NEWEST: Self = Self(8);
 }
 
 impl Default for FormatLevel {
     fn default() -> Self {
-        Self::INITIAL
+        Self::BASELINE
     }
 }
 
@@ -47,6 +30,14 @@ impl fmt::Display for FormatLevel {
 /// The highest level that a drive accepts. Unit tests get one more, so that they can raise it.
 pub(crate) const SUPPORTED_LEVEL: FormatLevel =
     FormatLevel(FormatLevel::NEWEST.0 + cfg!(test) as u8);
+
+/// Intact data below [`FormatLevel::BASELINE`]. It must not be repaired or replaced (decision 0086).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "written by an earlier development build of Sarsen, which this release cannot read: run that \
+     build, and copy its data to a new deployment with `sarsen migrate`"
+)]
+pub struct TooOld;
 
 /// Intact data that only a newer release can read. It must not be repaired, replaced or skipped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -5,13 +5,13 @@
 use types::{DeploymentId, DriveId};
 
 use crate::api::Identity;
-use crate::encryption::DriveKeys;
+use crate::encryption::{DriveKeys, Secret};
 pub use crate::engine::fuzz::{log_batch, log_header, manifest};
 pub use crate::files::fuzz::{drive_identity, shard_header};
 pub use crate::index::fuzz::{index_block, index_run};
 
-/// Returns the keys of a format 1 drive, which hash but do not encrypt.
-pub(crate) fn plaintext_keys() -> DriveKeys {
+/// Returns the keys of a made-up drive.
+pub(crate) fn drive_keys() -> DriveKeys {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
@@ -19,5 +19,5 @@ pub(crate) fn plaintext_keys() -> DriveKeys {
         set: 0,
         drive_index: 0,
     };
-    DriveKeys::new(&identity, None)
+    DriveKeys::new(&identity, &Secret::new(&[3; 32]))
 }

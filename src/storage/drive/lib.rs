@@ -56,7 +56,7 @@ pub use api::{
     WatermarkUpdate,
 };
 pub use distribution::ObjectDistribution;
-pub use encryption::{Secret, new_deployment_id};
+pub use encryption::Secret;
 pub use engine::{
     DamagePolicy, Limits, LocalDrive, Loss, MIN_DRIVE_BYTES, NEARLY_FULL_PERCENT, Options,
     RebuildState, Stats, used_percent,
@@ -66,7 +66,7 @@ pub use files::{
     BootstrapFile, DriveFormat, FormatError, PathState, format, inspect, inspect_unused,
     measure_speed, precreated_buckets, unformat,
 };
-pub use format_level::{FormatLevel, TooNew};
+pub use format_level::{FormatLevel, TooNew, TooOld};
 pub use heal_watermarks::HealWatermarks;
 #[cfg(any(test, feature = "memory"))]
 pub use memory::{Fault, MemoryDrive};

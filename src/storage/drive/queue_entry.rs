@@ -9,7 +9,6 @@ use bytes::Bytes;
 use types::{SequenceNumber, Slot, Timestamp};
 
 use crate::api::Fence;
-use crate::format_level::FormatLevel;
 
 /// Identifies the record that a queue entry was committed with. The changes of one key sort by
 /// their sequence number.
@@ -75,16 +74,6 @@ impl QueueEntryId {
     /// Returns whether the entry is a [`QueueEntryKind::DeadLetter`].
     pub fn is_dead_letter(&self) -> bool {
         matches!(self.kind, QueueEntryKind::DeadLetter { .. })
-    }
-
-    /// Returns the format level of a drive that stores this ID.
-    pub(crate) fn format_level(&self) -> FormatLevel {
-        match self.kind {
-            QueueEntryKind::Unowned | QueueEntryKind::OverflowMarker => FormatLevel::DATA_SERVICES,
-            QueueEntryKind::Owned { .. } | QueueEntryKind::DeadLetter { .. } => {
-                FormatLevel::TENANTS
-            }
-        }
     }
 
     /// Returns the lowest ID of a change.
@@ -254,20 +243,20 @@ mod tests {
     ];
 
     #[test]
-    fn kinds_keep_their_encodings_and_levels() {
-        let expected: [(&[u8], _); 5] = [
-            (&[0], 4),
-            (&[1], 4),
-            (&[2, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 1, 0], 7),
-            (&[2, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 1], 7),
-            (&[3, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 2], 7),
+    fn kinds_keep_their_encodings() {
+        let expected: [&[u8]; 5] = [
+            &[0],
+            &[1],
+            &[2, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 1, 0],
+            &[2, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 1],
+            &[3, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 2],
         ];
         for (kind, expected) in KINDS.into_iter().zip(expected) {
             let id = QueueEntryId {
                 kind,
                 ..QueueEntryId::first_of_key(Slot::new(0), 0)
             };
-            assert_eq!((&id.to_bytes()[42..], id.format_level().0), expected);
+            assert_eq!(&id.to_bytes()[42..], expected);
         }
     }
 

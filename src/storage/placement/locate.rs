@@ -77,13 +77,12 @@ pub fn drive_of(rotation: u16, shard: usize, drives: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use types::Epoch;
 
     use super::*;
 
     fn find(deployment: u8, bucket: u64, key: &str) -> Location {
         let deployment = DeploymentId::from_bytes([deployment; 16]);
-        let bucket = BucketId::new(Epoch::from_u64(bucket));
+        let bucket = BucketId::from_u64(bucket);
         locate(deployment, bucket, &ObjectKey::parse(key).unwrap())
     }
 

@@ -536,7 +536,6 @@ impl<'a> SetUploads<'a> {
             checksums: params.checksum.iter().cloned().collect(),
             extents,
             required_checksum: None,
-            has_tagged_id: false,
             foreign_upload: None,
             ..upload.metadata.clone()
         };

@@ -1,7 +1,7 @@
 //! Handlers for bucket quotas.
 
 use admin_types::buckets::BucketQuota;
-use cluster_state::{BucketSetting, Command, FormatLevel};
+use cluster_state::{BucketSetting, Command};
 use s3_types::{ErrorCode, S3Error};
 
 use crate::context::AdminContext;
@@ -21,12 +21,11 @@ pub(crate) fn parse(document: &[u8]) -> Result<BucketQuota, S3Error> {
     Ok(request)
 }
 
-/// Returns the command that sets a quota in a cluster with this format level.
-pub(crate) fn to_command(name: String, quota: &BucketQuota, level: FormatLevel) -> Command {
+/// Returns the command that sets a quota. A request without an object limit keeps the current one.
+pub(crate) fn to_command(name: String, quota: &BucketQuota) -> Command {
     let bytes = quota.size_limit();
     let objects = quota.object_limit();
-    // Below that level, there is no object limit to remove.
-    if quota.objects.is_none() || (objects.is_none() && level < FormatLevel::TENANTS) {
+    if quota.objects.is_none() {
         return Command::SetBucketQuota { name, quota: bytes };
     }
     let setting = BucketSetting::Quota { bytes, objects };
@@ -41,7 +40,7 @@ pub(crate) async fn set(name: String, ctx: &AdminContext) -> Result<AdminRespons
         .get(&name)
         .ok_or(ErrorCode::NoSuchBucket)?
         .id();
-    let command = to_command(name.clone(), &quota, ctx.state.format_level);
+    let command = to_command(name.clone(), &quota);
     ctx.propose(command.for_bucket(&name, id)).await?;
     Ok(empty_response())
 }
@@ -51,14 +50,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_object_limit_needs_the_new_format_level() {
-        for (text, level, keeps_object_limit) in [
-            (r#"{"size":5}"#, FormatLevel::TENANTS, true),
-            (r#"{"size":5,"objects":0}"#, FormatLevel::STANDBY, true),
-            (r#"{"size":5,"objects":0}"#, FormatLevel::TENANTS, false),
-            (r#"{"objects":1}"#, FormatLevel::STANDBY, false),
+    fn object_limit_is_kept_unless_the_request_names_one() {
+        for (text, keeps_object_limit) in [
+            (r#"{"size":5}"#, true),
+            (r#"{"size":5,"objects":0}"#, false),
+            (r#"{"objects":1}"#, false),
         ] {
-            let command = to_command("abc".to_owned(), &parse(text.as_bytes()).unwrap(), level);
+            let command = to_command("abc".to_owned(), &parse(text.as_bytes()).unwrap());
             assert_eq!(
                 matches!(command, Command::SetBucketQuota { .. }),
                 keeps_object_limit,

@@ -286,9 +286,7 @@ async fn record_server(
         identity,
         now_ms,
     };
-    if identify.required_level() <= ctx.state.format_level {
-        propose(name, bucket, identify, ctx).await?;
-    }
+    propose(name, bucket, identify, ctx).await?;
     if is_moved {
         // The new server may lack the versions that were sent to the old one.
         let resync = ReplicationChange::StartResync {

@@ -115,7 +115,6 @@ pub(crate) fn check_change(change: &IdentityChange, ctx: &AdminContext) -> Resul
         IdentityChange::EnableUser { enabled: false, .. }
         | IdentityChange::EnableGroup { enabled: false, .. }
         | IdentityChange::RemoveUser { .. }
-        | IdentityChange::SyncLdapUser { .. }
         | IdentityChange::SetLdapUser { .. }
         | IdentityChange::RecordLdapLookups { .. }
         | IdentityChange::RevokeSessions { .. }

@@ -11,8 +11,7 @@ pub(crate) fn check_writable(command: &Command, ctx: &AdminContext) -> Result<()
     let is_copied = match command {
         Command::Identity { change, .. } => !matches!(
             change,
-            IdentityChange::SyncLdapUser { .. }
-                | IdentityChange::SetLdapUser { .. }
+            IdentityChange::SetLdapUser { .. }
                 | IdentityChange::RevokeSessions { .. }
                 | IdentityChange::RevokeFederatedSessions { .. }
                 | IdentityChange::RevokeSessionsOfKind { .. }

@@ -269,7 +269,6 @@ async fn import_service_account(
     };
     let mut key = service_accounts::new_account(credential, None);
     service_accounts::apply_attributes(entry.attributes, &mut key, ctx.now.as_millis())?;
-    iam::check_policy_level(&ctx.state, key.policy.as_deref())?;
     for action in [Action::CreateServiceAccount, Action::UpdateServiceAccount] {
         service_accounts::authorize_with_lifetime(action, &key, false, ctx)?;
     }

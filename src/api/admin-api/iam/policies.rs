@@ -53,7 +53,6 @@ pub(crate) async fn put(name: String, text: String, ctx: &AdminContext) -> Resul
         S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
     };
     Policy::validate_for_identity(&text).map_err(malformed)?;
-    iam::check_policy_level(&ctx.state, Some(&text))?;
     let text = PolicyText::new(&text);
     ctx.change_iam(IdentityChange::SetPolicy { name, text })
         .await
@@ -179,8 +178,7 @@ pub(super) async fn assign(
     policies: BTreeSet<String>,
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
-    // The LDAP group may be newer than the last sync. Below format level 7, its members are not
-    // tracked at all until it has policies.
+    // The LDAP group may be newer than the last sync.
     let is_new = matches!(&target, PolicyTarget::Group(name)
         if Realm::Ldap.contains(name) && !ctx.state.identities.groups.contains_key(name));
     ctx.change_iam(IdentityChange::AssignPolicies {

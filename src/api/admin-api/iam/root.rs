@@ -26,9 +26,8 @@ pub(crate) async fn rotate(ctx: &AdminContext) -> Result<AdminResponse, S3Error>
     }
     let set = Command::SetRoot {
         credential,
-        from_environment: false,
         replaces: Some(old),
     };
-    ctx.propose(Command::RotateRoot(Box::new(set))).await?;
+    ctx.propose(set).await?;
     Ok(no_content_response())
 }

@@ -112,7 +112,6 @@ pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     };
     let mut key = new_account(credential, None);
     apply_attributes(new.attributes, &mut key, ctx.now.as_millis())?;
-    iam::check_policy_level(&ctx.state, key.policy.as_deref())?;
     let owner = non_empty(new.target_user).unwrap_or_else(|| ctx.parent_user().to_owned());
     let key = create(key, owner, ctx).await?;
     let credentials = Credentials {
@@ -238,7 +237,6 @@ pub(crate) async fn update(name: &str, ctx: &AdminContext) -> Result<AdminRespon
         key.policy = None;
     }
     apply_attributes(changes.attributes, &mut key, ctx.now.as_millis())?;
-    iam::check_policy_level(&ctx.state, key.policy.as_deref())?;
     if key.federated.is_some() && delegation::adds_access(existing, &key) {
         if ctx.state.identities.is_key_revoked(existing) {
             return Err(invalid_argument(

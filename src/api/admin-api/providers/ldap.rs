@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::{DistinguishedName, SecretKey};
-use cluster_state::{FormatLevel, IdentityChange, State};
+use cluster_state::{IdentityChange, State};
 use iam::provider_config::{LdapConfig, LdapSearch, LdapTransport, NO_ATTRIBUTES};
 use ldap3::controls::{Control, ControlType, PagedResults};
 use ldap3::{
@@ -55,11 +55,9 @@ pub(crate) struct LdapUser {
 impl LdapUser {
     /// Returns whether the cluster state has this login name and these groups.
     fn is_stored(&self, state: &State) -> bool {
-        let identities = &state.identities;
-        let stored = identities.users.get(&self.dn);
-        let stored_groups = stored.and_then(|user| user.ldap_groups.as_deref());
-        identities.is_ldap_user_current(&self.dn, &self.login, &self.groups)
-            && (state.format_level < FormatLevel::TENANTS || stored_groups == Some(&self.groups))
+        state
+            .identities
+            .is_ldap_user_current(&self.dn, &self.login, &self.groups)
     }
 
     /// Returns the change that records this user, or `None` if the cluster state is up to date.
@@ -68,23 +66,10 @@ impl LdapUser {
         if self.is_stored(state) && stored.is_some_and(|user| user.lookup_failure.is_none()) {
             return None;
         }
-        let Self {
-            dn: name,
-            login,
-            groups,
-        } = self;
-        Some(if state.format_level < FormatLevel::TENANTS {
-            IdentityChange::SyncLdapUser {
-                name,
-                login,
-                groups,
-            }
-        } else {
-            IdentityChange::SetLdapUser {
-                name,
-                login,
-                groups,
-            }
+        Some(IdentityChange::SetLdapUser {
+            name: self.dn,
+            login: self.login,
+            groups: self.groups,
         })
     }
 }

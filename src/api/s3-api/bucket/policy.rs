@@ -42,7 +42,6 @@ pub(crate) async fn put(
     let malformed =
         |error: auth::MalformedPolicy| S3Error::new(ErrorCode::MalformedPolicy, error.to_string());
     Policy::validate_for_bucket(&text, &op.bucket).map_err(malformed)?;
-    iam::check_policy_level(&req.state, Some(&text))?;
     req.guardrails()
         .check_bucket_policy(&req.state, &op.bucket, &text)?;
     set(handler, &op, &req, Some(text)).await

@@ -94,7 +94,6 @@ pub(crate) async fn delete(
     op: &BucketTarget,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    // Below the format level of replication, there is nothing to remove and no command for it.
     if req.bucket(&op.bucket)?.replication.is_some() {
         change(handler, op, req, ReplicationChange::Clear).await?;
     }

@@ -1,15 +1,11 @@
-//! Rejects authorized requests that a bucket's settings or the cluster's format level forbid.
+//! Rejects authorized requests that a bucket's settings forbid.
 
 use admin_types::buckets::MIGRATION_BUCKET;
 use auth::{Action, Identity, Resource, VerifiedSignature};
-use cluster_state::{CommandError, FormatLevel, State, Versioning};
+use cluster_state::{State, Versioning};
 use iam::RequestContext;
-use s3_types::{
-    BodyChecksum, ErrorCode, Extension, Feature, ObjectOwnership, Op, Owner, Request, S3Error,
-};
+use s3_types::{ErrorCode, Extension, Feature, ObjectOwnership, Op, Owner, Request, S3Error};
 use types::{Timestamp, VersionId};
-
-use crate::metadata::to_stored_kind;
 
 /// Checks that an authorized request can be executed exactly as specified.
 pub(super) fn check(
@@ -26,7 +22,6 @@ pub(super) fn check(
     if matches!(request.extension, Some(Extension::Snowball(_))) {
         check_may_extract(state, caller)?;
     }
-    check_format_level(state, request)?;
     check_foreign(state, request)
 }
 
@@ -154,30 +149,6 @@ fn check_acl(state: &State, request: &Request) -> Result<(), S3Error> {
     match bucket.ownership == enforced {
         true => Err(ErrorCode::AccessControlListNotSupported.into()),
         false => Ok(()),
-    }
-}
-
-/// Rejects a request that would store something that the previous release cannot read.
-fn check_format_level(state: &State, request: &Request) -> Result<(), S3Error> {
-    let algorithm = match &request.op {
-        Op::PutObject(_) | Op::UploadPart(_) => request.body.checksum.map(BodyChecksum::algorithm),
-        Op::CopyObject(op) => op.checksum.map(|spec| spec.algorithm),
-        Op::CreateMultipartUpload(op) => op.checksum.map(|spec| spec.algorithm),
-        _ => None,
-    };
-    let needed = match (&request.op, algorithm) {
-        _ if request.foreign.is_some() => FormatLevel::DATA_SERVICES,
-        (Op::CreateBucket(_), _) if request.explicit.ownership.is_some() => {
-            FormatLevel::OBJECT_LOCK
-        }
-        (_, Some(algorithm)) => to_stored_kind(algorithm).format_level(),
-        _ => FormatLevel::INITIAL,
-    };
-    match needed <= state.format_level {
-        true => Ok(()),
-        false => Err(S3Error::invalid_request(
-            CommandError::FormatLevelTooLow.to_string(),
-        )),
     }
 }
 

@@ -45,7 +45,7 @@ fn too_new_entries(index: u64) -> [Vec<u8>; 2] {
         json!({"AtFormatLevel": {"level": TOO_NEW, "command": {"Unknown": [1]}}}),
     ]
     .map(|command| {
-        let command = json!({"Once": {"id": 1, "since": 0, "command": command}});
+        let command = json!({"Deduplicated": {"id": 1, "since": 0, "command": command}});
         let entry = json!({"log_id": log_id(1, 1_u64, index), "payload": {"Normal": command}});
         entry.to_string().into_bytes()
     })
@@ -59,7 +59,8 @@ fn too_new_snapshot() -> EncodedSnapshot {
 
 #[tokio::test(start_paused = true)]
 async fn newer_command_is_not_logged_until_level_is_raised() {
-    let create = json!({"CreateBucket": {"name": "photos", "created_ms": 1}});
+    let create =
+        json!({"CreateBucket": {"name": "photos", "id": 1, "created_ms": 1, "object_lock": false}});
     let newer = json!({"AtFormatLevel": {"level": SUPPORTED_LEVEL, "command": create}});
     let newer: Command = serde_json::from_str(&newer.to_string()).unwrap();
     let too_low = CommandError::FormatLevelTooLow;
@@ -74,11 +75,11 @@ async fn newer_command_is_not_logged_until_level_is_raised() {
     assert_eq!(node.log.last(), last);
 
     let backup = State::clone(&node.view());
-    assert!(json!(backup).get("format_level").is_none());
+    assert_eq!(backup.format_level, FormatLevel::BASELINE);
     node.raise_format_level(SUPPORTED_LEVEL, [].into())
         .await
         .unwrap();
-    let level = FormatLevel::INITIAL;
+    let level = FormatLevel::BASELINE;
     node.propose(Command::RaiseFormatLevel { level })
         .await
         .unwrap();

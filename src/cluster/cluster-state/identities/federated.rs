@@ -76,11 +76,6 @@ impl FederatedRevocations {
             }
         }
     }
-
-    /// Iterates over the users whose sessions were revoked individually.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
-        self.names.keys()
-    }
 }
 
 #[cfg(test)]

@@ -118,7 +118,9 @@ impl Identities {
     pub fn is_ldap_user_current(&self, name: &str, login: &str, groups: &BTreeSet<String>) -> bool {
         self.users.get(name).is_some_and(|user| {
             let is_same = user.login.as_deref() == Some(login) && user.enabled;
-            is_same && user.groups == self.groups_with_policies(groups)
+            is_same
+                && user.ldap_groups.as_deref() == Some(groups)
+                && user.groups == self.groups_with_policies(groups)
         })
     }
 
@@ -136,22 +138,6 @@ impl Identities {
             .collect()
     }
 
-    pub(super) fn sync_ldap_user(
-        &mut self,
-        name: &str,
-        login: &str,
-        groups: &BTreeSet<String>,
-        epoch: u64,
-        now_ms: u64,
-    ) -> Result<(), CommandError> {
-        let groups = self.groups_with_policies(groups);
-        self.ensure_ldap_user(name, epoch, now_ms);
-        let mut user = self.user_mut(name)?;
-        user.login = Some(login.to_owned());
-        (user.groups, user.enabled, user.changed_ms) = (groups, true, now_ms);
-        Ok(())
-    }
-
     pub(super) fn set_ldap_user(
         &mut self,
         name: &str,
@@ -160,8 +146,13 @@ impl Identities {
         epoch: u64,
         now_ms: u64,
     ) -> Result<(), CommandError> {
-        self.sync_ldap_user(name, login, groups, epoch, now_ms)?;
+        let groups_with_policies = self.groups_with_policies(groups);
+        self.ensure_ldap_user(name, epoch, now_ms);
         let mut user = self.user_mut(name)?;
+        user.login = Some(login.to_owned());
+        user.enabled = true;
+        user.changed_ms = now_ms;
+        user.groups = groups_with_policies;
         user.ldap_groups = Some(groups.clone().into());
         user.lookup_failure = None;
         Ok(())
@@ -245,7 +236,7 @@ impl Identities {
     }
 
     /// Returns those of `groups` that have a record.
-    pub(crate) fn groups_with_policies(&self, groups: &BTreeSet<String>) -> BTreeSet<String> {
+    fn groups_with_policies(&self, groups: &BTreeSet<String>) -> BTreeSet<String> {
         let groups = groups
             .iter()
             .filter(|group| self.groups.contains_key(group));

@@ -26,7 +26,6 @@ pub enum RevocationTarget {
     /// A local or LDAP user.
     User(String),
     /// A federated user, with or without the `PROVIDER=` prefix.
-    #[serde(rename = "Guest")]
     Federated(String),
 }
 

@@ -64,7 +64,7 @@ fn local_or_ldap_name() -> impl Strategy<Value = String> {
 
 fn sync_ldap_user(name: &str, groups: BTreeSet<String>) -> IdentityChange {
     let (name, login) = (name.to_owned(), "a".to_owned());
-    IdentityChange::SyncLdapUser {
+    IdentityChange::SetLdapUser {
         name,
         login,
         groups,

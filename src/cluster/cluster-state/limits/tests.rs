@@ -107,7 +107,12 @@ fn add_key(number: u64, owner: &str, policy: &str) -> Command {
 
 fn add_bucket(name: impl ToString) -> Command {
     let (name, created_ms) = (name.to_string(), 1);
-    Command::CreateBucket { name, created_ms }
+    Command::CreateBucket {
+        name,
+        id: 1,
+        created_ms,
+        object_lock: false,
+    }
 }
 
 fn bucket_policy(name: &str, policy: Option<String>) -> Command {
@@ -248,7 +253,7 @@ fn large_tenants_cannot_use_up_the_headroom_of_small_ones() {
         while cluster.apply(tenant("eve"), grow(&cluster)).is_ok() {}
     }
     assert_eq!(cluster.state.size(), 800_000);
-    let first_login = identity(IdentityChange::SyncLdapUser {
+    let first_login = identity(IdentityChange::SetLdapUser {
         name: "uid=bob,dc=example".to_owned(),
         login: "bob".to_owned(),
         groups: BTreeSet::new(),

@@ -39,7 +39,9 @@ async fn open(
 fn create(name: &str) -> Command {
     Command::CreateBucket {
         name: name.into(),
+        id: 1,
         created_ms: 1,
+        object_lock: false,
     }
 }
 

@@ -1,6 +1,5 @@
 //! The action names that policies may contain.
 
-use super::pattern::wildcard_match;
 use crate::action::Action;
 
 /// Bucket actions that policies may name even if they are not implemented. All `EXTRA_` lists
@@ -70,12 +69,6 @@ pub(super) fn s3_actions(on_objects: bool) -> impl Iterator<Item = &'static str>
     implemented
         .map(|action| action.as_str())
         .chain(extra.iter().copied())
-}
-
-/// Returns whether a name, possibly with wildcards, matches one of [`all`].
-pub(super) fn is_known(pattern: &str) -> bool {
-    let pattern = pattern.to_ascii_lowercase();
-    all().any(|name| wildcard_match(&pattern, &name.to_ascii_lowercase()))
 }
 
 /// Returns the names of all actions of Sarsen and MinIO.

@@ -49,15 +49,12 @@ pub(super) struct Pairs<T>(pub(super) Vec<(String, T)>);
 /// A string, or a number or boolean converted to one.
 pub(super) struct Scalar {
     pub(super) text: String,
-    /// Whether it was a number such as `1.2`, which releases below format level 3 reject.
-    pub(super) is_float: bool,
 }
 
 impl Scalar {
     fn new(value: impl fmt::Display) -> Self {
         Self {
             text: value.to_string(),
-            is_float: false,
         }
     }
 }
@@ -157,10 +154,7 @@ impl Visitor<'_> for JsonVisitor<Scalar> {
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> Result<Self::Value, E> {
-        Ok(Scalar {
-            is_float: true,
-            ..Scalar::new(number)
-        })
+        Ok(Scalar::new(number))
     }
 }
 

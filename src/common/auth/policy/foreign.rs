@@ -4,10 +4,7 @@
 //! An Allow that depends on one grants nothing. A Deny is applied as widely as it could be meant,
 //! or else rejected. Only listed names count, so that misspellings are still rejected.
 
-use super::action_names;
 use super::context::ConditionValues;
-use super::document::{Document, OneOrMany, Principal as RawPrincipal, Statement};
-use super::keys::TLS_VERSION;
 use super::pattern::Pattern;
 use super::statement::Principal;
 
@@ -134,45 +131,12 @@ fn is_service(name: &str) -> bool {
     SERVICES.split_whitespace().any(|service| service == name)
 }
 
-/// Returns whether a valid policy document has a foreign element, `s3:TlsVersion` or a number with
-/// a fraction. These need format level 3.
-pub fn has_foreign_elements(text: &str) -> bool {
-    let document = serde_json::from_str::<Document>(text);
-    document.is_ok_and(|document| document.statement.0.iter().any(has_foreign_element))
-}
-
-fn has_foreign_element(statement: &Statement) -> bool {
-    fn names(lists: [&Option<OneOrMany<String>>; 2]) -> impl Iterator<Item = &String> {
-        lists.into_iter().flatten().flat_map(|list| &list.0)
-    }
-    let has_principal = |principal: &RawPrincipal| match principal {
-        RawPrincipal::Anyone => false,
-        RawPrincipal::Kinds(kinds) => kinds.0.iter().any(|(kind, names)| {
-            let mut names = names.0.iter();
-            names.any(|name| Principal::parse_local(kind, name).is_none())
-        }),
-    };
-    let mut principals = statement.principal.iter().chain(&statement.not_principal);
-    let mut keys = statement.condition.0.iter().flat_map(|(_, keys)| &keys.0);
-    principals.any(has_principal)
-        || names([&statement.action, &statement.not_action])
-            .any(|name| !action_names::is_known(name))
-        || names([&statement.resource, &statement.not_resource]).any(|arn| is_resource(arn))
-        || keys.any(|(key, values)| {
-            let key = key.to_ascii_lowercase();
-            key == TLS_VERSION
-                || values.0.iter().any(|value| value.is_float)
-                || classify_key(&key).is_some()
-        })
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
     use types::{BucketName, ObjectKey};
 
-    use super::super::{AccessRequest, Effect, Policy, evaluate_all};
-    use super::*;
+    use super::super::{AccessRequest, ConditionValues, Effect, Policy, evaluate_all};
     use crate::action::Action;
     use crate::permit::Resource;
 
@@ -191,7 +155,6 @@ mod tests {
             BucketName::parse("abc").unwrap(),
         );
         Policy::validate_for_bucket(&text, &bucket).map_err(|error| error.to_string())?;
-        assert!(has_foreign_elements(&text), "{text}");
         let policy = Policy::parse_for_bucket(&text, &bucket).unwrap();
         let object = Resource::Object(bucket, ObjectKey::parse("k").unwrap());
         let context = ConditionValues::default();
@@ -251,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn deny_by_tls_version_is_accepted_and_needs_the_format_level() {
+    fn deny_by_tls_version_is_accepted() {
         let condition = json!({"NumericLessThan": {"s3:TlsVersion": 1.2}});
         let elements = json!({"Principal": {"AWS": "*"}, "Condition": condition});
         assert_eq!(effects("Deny", &elements), Ok([None, None]));
@@ -262,28 +225,14 @@ mod tests {
         let validate = |effect: &str, action: &str, resource: &str| {
             let statement = json!({"Effect": effect, "Action": action, "Resource": resource});
             let text = json!({"Statement": statement}).to_string();
-            Policy::validate_for_identity(&text)
-                .map(|()| has_foreign_elements(&text))
-                .ok()
+            Policy::validate_for_identity(&text).is_ok()
         };
-        assert_eq!(validate("Allow", "s3:*", "*"), Some(false));
-        assert_eq!(
-            validate("Allow", "sqs:Send*", "arn:aws:sqs:*:1:q"),
-            Some(true)
-        );
-        assert_eq!(
-            validate("Allow", "kms:Decrypt", "arn:aws:kms:*:1:key/*"),
-            Some(true)
-        );
-        assert_eq!(
-            validate("Allow", "sts:AssumeRole", "arn:aws:iam::1:role/a"),
-            Some(true)
-        );
-        assert_eq!(validate("Deny", "s4:GetObject", "*"), None);
-        assert_eq!(validate("Deny", "s3:GetObject", "arn:aws:s3::abc/*"), None);
-        assert_eq!(
-            validate("Deny", "s3:GetObject", "arn:aws:sqs:*:1:q/*"),
-            None
-        );
+        assert!(validate("Allow", "s3:*", "*"));
+        assert!(validate("Allow", "sqs:Send*", "arn:aws:sqs:*:1:q"));
+        assert!(validate("Allow", "kms:Decrypt", "arn:aws:kms:*:1:key/*"));
+        assert!(validate("Allow", "sts:AssumeRole", "arn:aws:iam::1:role/a"));
+        assert!(!validate("Deny", "s4:GetObject", "*"));
+        assert!(!validate("Deny", "s3:GetObject", "arn:aws:s3::abc/*"));
+        assert!(!validate("Deny", "s3:GetObject", "arn:aws:sqs:*:1:q/*"));
     }
 }

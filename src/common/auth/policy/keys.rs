@@ -3,8 +3,8 @@
 use crate::action::Action;
 use crate::dn::{normalize_name, normalize_pattern};
 
-/// The key for the TLS version, which releases below format level 3 reject.
-pub(super) const TLS_VERSION: &str = "s3:tlsversion";
+/// The key for the TLS version.
+const TLS_VERSION: &str = "s3:tlsversion";
 
 /// Supported keys in lower case, other than those for headers, claims and tags.
 const KEYS: [&str; 31] = [

@@ -51,7 +51,7 @@ pub(super) enum Principal {
 impl Principal {
     /// Parses `*` or `arn:aws:iam::123456789012:user/alice`. The account is ignored; wildcards are
     /// not allowed in the name.
-    pub(super) fn parse_local(kind: &str, name: &str) -> Option<Self> {
+    fn parse_local(kind: &str, name: &str) -> Option<Self> {
         match name {
             _ if kind != "AWS" => None,
             "*" => Some(Self::Anyone),

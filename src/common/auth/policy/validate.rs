@@ -1,7 +1,7 @@
 //! Rejects statements that would not be enforced as they are written.
 //!
-//! These checks apply only to submitted policies. Stored policies predate some of them and must
-//! keep loading.
+//! These checks apply only to submitted policies. Stored policies must keep loading when a release
+//! adds a check.
 
 use super::context::ConditionValues;
 use super::document::{Document, OneOrMany, Statement};

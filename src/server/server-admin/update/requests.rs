@@ -239,9 +239,7 @@ impl Updater {
     async fn finalize(&self) -> Result<(), S3Error> {
         let cluster_state = &self.node.cluster_state;
         // This comes first, so that no rollback can start while the level rises.
-        if cluster_state.view().format_level >= FormatLevel::ROLLOUTS {
-            self.control(Control::Finalize).await?;
-        }
+        self.control(Control::Finalize).await?;
         let levels = self
             .node
             .admin_client

@@ -26,7 +26,7 @@ const PAUSE_PER_BUCKET: Duration = Duration::from_micros(200);
 const COUNTERS_PER_RESPONSE: usize = 4096;
 /// Metadata key under which the drives store a snapshot. It is used after a restart, until the
 /// counters of all sets are available.
-const CHECKPOINT_KEY: &str = "upkeep/inventory";
+const CHECKPOINT_KEY: &str = "usage/snapshot";
 /// Minimum time between two checkpoints, which are written to every drive.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -155,7 +155,7 @@ fn sets_in_use(topology: &Topology, pools: &Pools) -> Option<Vec<SetId>> {
     used.is_subset(&topology.pools()).then(|| sets.collect())
 }
 
-/// Sends a request to this node and to `nodes`. A build without counters rejects it.
+/// Sends a request to this node and to `nodes`.
 async fn query_nodes(
     topology: &Topology,
     admin_client: Option<&NodeAdminClient>,

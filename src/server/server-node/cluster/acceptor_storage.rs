@@ -14,16 +14,15 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::messages::{BootstrapDecision, WireBallot};
 
 /// The record name that is bound to the ciphertext.
-const RECORD_NAME: &[u8] = b"pledge";
+const RECORD_NAME: &[u8] = b"sarsen.bootstrap";
 const ENCRYPTION_LABEL: &str = "sarsen 2026-12-17 pledges v1";
 const KEY_ID_LABEL: &str = "sarsen 2026-12-17 mark of pledges v1";
 
-/// The plaintext of `sarsen.pledge`.
+/// The plaintext of `sarsen.bootstrap`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct StoredState {
     promised: Option<WireBallot>,
     accepted: Option<(WireBallot, BootstrapDecision)>,
-    #[serde(rename = "founded")]
     decision: Option<BootstrapDecision>,
 }
 
@@ -77,7 +76,7 @@ impl AcceptorStorage {
                 None => {
                     let path = directory.display();
                     return Err(io::Error::other(format!(
-                        "{path} holds a damaged sarsen.pledge file"
+                        "{path} holds a damaged sarsen.bootstrap file"
                     )));
                 }
             }
@@ -175,7 +174,7 @@ mod tests {
         let node = NodeId::new(1);
         let promise =
             |round| Acceptor::restore(Some(quorum::bootstrap::ProposalId { round, node }), None);
-        let obstacle = |index: usize| paths[index].join("sarsen.pledge.new");
+        let obstacle = |index: usize| paths[index].join("sarsen.bootstrap.new");
 
         fs::create_dir_all(obstacle(1)).unwrap();
         open(&paths).save_acceptor(&promise(1)).unwrap();

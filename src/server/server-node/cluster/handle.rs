@@ -100,7 +100,7 @@ impl StatusPublisher {
             ..NodeHealStatus::default()
         };
         self.members.publish(&NodeStatus {
-            format_levels: Some(FormatLevel::INITIAL.0..=FormatLevel::NEWEST.0),
+            format_levels: Some(FormatLevel::BASELINE.0..=FormatLevel::NEWEST.0),
             version: release::VERSION.to_owned(),
             address: address.cloned().unwrap_or_default(),
             ready: self.is_serving.load(Ordering::Relaxed) && !self.cluster_state.is_isolated(),

@@ -24,7 +24,6 @@ pub(crate) struct Layout {
     /// The deployment ID.
     pub(crate) deployment: String,
     /// Incremented on each change. The highest revision wins.
-    #[serde(rename = "changes")]
     pub(crate) revision: u64,
     /// The last known address of each node.
     nodes: BTreeMap<u64, String>,
@@ -39,7 +38,6 @@ struct PoolEntry {
     /// A fingerprint of which node has which directory in each set.
     drives: String,
     /// Whether the pool was decommissioned and removed from the configuration.
-    #[serde(rename = "left")]
     removed: bool,
 }
 
@@ -274,14 +272,12 @@ pub(crate) fn encode_layout_file(text: &str) -> Vec<u8> {
     format!("{FILE_PREFIX}{check}\",{members}").into_bytes()
 }
 
-/// Parses a layout file, or returns `None` if it is damaged. Older files have no checksum.
+/// Parses a layout file, or returns `None` if it is damaged.
 fn decode_layout_file(file: &[u8]) -> Option<Layout> {
     let file = str::from_utf8(file).ok()?;
-    if let Some(checked) = file.strip_prefix(FILE_PREFIX) {
-        let (_, members) = checked.split_once("\",")?;
-        if encode_layout_file(members) != file.as_bytes() {
-            return None;
-        }
+    let (_, members) = file.strip_prefix(FILE_PREFIX)?.split_once("\",")?;
+    if encode_layout_file(members) != file.as_bytes() {
+        return None;
     }
     Layout::parse(file)
 }
@@ -381,10 +377,7 @@ mod tests {
         let layout = layout.with_config(&layout.renumber(&config("http://{a...d}/d")), |_| true);
         let file = encode_layout_file(&layout.to_json());
         assert_eq!(decode_layout_file(&file).as_ref(), Some(&layout));
-        assert_eq!(
-            decode_layout_file(layout.to_json().as_bytes()).as_ref(),
-            Some(&layout)
-        );
+        assert_eq!(decode_layout_file(layout.to_json().as_bytes()), None);
         for bit in 0..8 * file.len() {
             let mut flipped = file.clone();
             flipped[bit / 8] ^= 1 << (bit % 8);

@@ -21,10 +21,8 @@ pub(crate) struct BootstrapDecision {
     /// The cluster secret.
     pub(crate) secret: [u8; 32],
     /// The serialized layout, if node and pool numbers have been assigned.
-    #[serde(default)]
     pub(crate) layout: String,
     /// The responder's node CA, so that a joining node never trusts a retired one.
-    #[serde(default)]
     pub(crate) node_ca: NodeCa,
 }
 

@@ -515,7 +515,7 @@ async fn join_or_bootstrap(
         .load_external()
         .map_err(DiscoveryError::from)?;
     let proposal = BootstrapDecision::new(
-        drive::new_deployment_id(random()?),
+        DeploymentId::from_bytes(random()?),
         external.map_or_else(random, |secret| Ok(*secret.bytes()))?,
     );
     let local = discovery.deployment();

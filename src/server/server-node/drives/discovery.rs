@@ -7,7 +7,6 @@ mod dry_run;
 mod error;
 mod expansion;
 mod inspect;
-mod legacy_format;
 mod minio_drive;
 mod pools;
 mod position_file;
@@ -230,8 +229,12 @@ pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, Disc
         restore_pool_numbers(&mut sets, &mut dirs);
     }
     check_file_systems(&dirs, config.fs_policy)?;
-    if most_common_deployment(&dirs).is_none() {
+    let is_blank_node = most_common_deployment(&dirs).is_none();
+    if is_blank_node {
         reject_unusable(&mut dirs, has_peers)?;
+    }
+    record.check_not_too_old()?;
+    if is_blank_node {
         if !has_peers {
             record.check_deployment(None)?;
         }
@@ -338,7 +341,7 @@ impl DriveDiscovery {
         let deployment = match agreed.or(known) {
             Some(deployment) => deployment,
             None if self.has_peers => return Err(DiscoveryError::NotBootstrapped),
-            None => drive::new_deployment_id(random()?),
+            None => DeploymentId::from_bytes(random()?),
         };
         let (pools, blank) = self.match_directories(deployment)?;
         let secret = match secret {
@@ -573,13 +576,6 @@ impl DriveDiscovery {
         }
         self.check_can_serve(pools)?;
         for dir in self.dirs.iter().filter(|dir| is_selected(dir)) {
-            if drive_format(&dir.found).is_some_and(|drive| drive.key_check.is_none()) {
-                tracing::warn!(
-                    path = %dir.path.display(),
-                    "drive uses the unencrypted format; until it is replaced, it exposes object \
-                     names and any share of the cluster secret that it held"
-                );
-            }
             let Some(reason) = &dir.rejection else {
                 continue;
             };

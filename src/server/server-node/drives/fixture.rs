@@ -140,11 +140,16 @@ impl TestNode {
             node: 1,
             incarnation: 1,
         };
-        cluster_state.propose(grant).await.unwrap();
+        let epoch = cluster_state.propose(grant).await.unwrap();
         // If the cluster state lost the bucket, the new one has another ID and the checks fail.
         if cluster_state.view().buckets.is_empty() {
             let (name, created_ms) = ("bucket".to_owned(), 1);
-            let create = Command::CreateBucket { name, created_ms };
+            let create = Command::CreateBucket {
+                name,
+                id: epoch.as_u64(),
+                created_ms,
+                object_lock: false,
+            };
             cluster_state.propose(create).await.unwrap();
         }
         let bucket = cluster_state.view().buckets["bucket"].id();

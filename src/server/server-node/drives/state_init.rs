@@ -497,7 +497,6 @@ pub fn establish_root<'a>(
         let generated = Credential::random().map_err(|_| DiscoveryError::Randomness)?;
         let command = Command::SetRoot {
             credential: generated.clone(),
-            from_environment: false,
             replaces: None,
         };
         cluster_state.propose(command).await?;

@@ -476,7 +476,7 @@ fn backup_requires_root_credential() {
         let message = back_up(&running, "minioadmin");
         assert!(message.starts_with("state.backup: "), "{message}");
         let backup = std::fs::read(file).unwrap();
-        assert!(backup.starts_with(b"sarsen ledger backup 1 "));
+        assert!(backup.starts_with(b"sarsen state backup 1 "));
         let message = back_up(&running, "minioadmin");
         assert!(
             message.starts_with("sarsen: state.backup: File exists"),

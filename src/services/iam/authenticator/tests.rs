@@ -51,7 +51,6 @@ async fn new_iam() -> Iam {
 async fn create_users(cluster_state: &Arc<ClusterState>) {
     let root = Command::SetRoot {
         credential: credential("root"),
-        from_environment: false,
         replaces: None,
     };
     cluster_state.propose(root).await.unwrap();

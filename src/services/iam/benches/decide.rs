@@ -62,7 +62,6 @@ async fn create_users(cluster_state: &ClusterState) {
     };
     let root = Command::SetRoot {
         credential: credential("root", "secret of root"),
-        from_environment: false,
         replaces: None,
     };
     cluster_state.propose(root).await.expect("a root");

@@ -104,7 +104,9 @@ async fn bucket_is_deleted_before_its_uploads_are_aborted() {
     let (cluster_state, store) = start_node(&drives, Arc::new(NoPeers)).await;
     let create = Command::CreateBucket {
         name: "abc".into(),
+        id: 1,
         created_ms: 1,
+        object_lock: false,
     };
     cluster_state.propose(create).await.unwrap();
     let bucket = cluster_state.view().buckets.get("abc").unwrap().id();
@@ -139,7 +141,9 @@ async fn node_with_stale_state_cannot_delete_bucket() {
     let (cluster_state, store) = start_node(&drives, Arc::new(Lagging)).await;
     let create = Command::CreateBucket {
         name: "abc".into(),
+        id: 1,
         created_ms: 1,
+        object_lock: false,
     };
     cluster_state.propose(create).await.unwrap();
     let bucket = cluster_state.view().buckets.get("abc").unwrap().id();
@@ -160,13 +164,15 @@ async fn deleting_bucket_accepts_writes_only_under_older_leases() {
     let name = || "abc".to_owned();
     let create = Command::CreateBucket {
         name: name(),
+        id: 1,
         created_ms: 1,
+        object_lock: false,
     };
     let older = cluster_state.propose(create).await.unwrap();
     let bucket = cluster_state.view().buckets.get("abc").unwrap().id();
     let id = bucket.as_u64();
     let closed = cluster_state.propose(Command::BeginDeleteBucket { name: name(), id });
-    let since = Some(closed.await.unwrap().as_u64());
+    let since = closed.await.unwrap().as_u64();
     let newer = cluster_state
         .propose(Command::GrantAllSlots {
             node: 1,

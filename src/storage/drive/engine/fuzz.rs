@@ -6,9 +6,9 @@ use super::batch::{self, ALIGN, HEADER_LEN, MAX_PEERS};
 use super::entry::{self, Entry};
 use super::index_value::{decode_header, decode_value, encode_header, encode_value};
 use super::log_record::EncryptedRecord;
-use super::manifest::Manifest;
+use super::manifest::{MAGIC, Manifest};
 use super::segment::SegmentHeader;
-use crate::fuzz::plaintext_keys;
+use crate::fuzz::drive_keys;
 use crate::record_key::RecordKey;
 
 /// Parses the entries of a log batch, and checks that each survives encoding.
@@ -47,9 +47,9 @@ pub fn log_batch(input: &[u8]) -> Option<()> {
     Some(())
 }
 
-/// Reads a record without verifying its hash, and checks the index entry that it yields.
+/// Reads a record as if it were decrypted, and checks the index entry that it yields.
 fn check_record(encrypted: &EncryptedRecord<'_>) -> Option<()> {
-    let record = encrypted.decrypt_unverified(&plaintext_keys().derive("fuzz"));
+    let record = encrypted.copy_ciphertext();
     let variable_len =
         record.record_key().len() + 16 * record.file_ids().count() + record.metadata().len();
     assert!(variable_len < encrypted.record_len as usize);
@@ -91,8 +91,11 @@ pub fn log_header(input: &[u8]) -> Option<()> {
 
 /// Parses a manifest, and checks that it survives encoding.
 pub fn manifest(input: &[u8]) -> Option<()> {
-    let key = plaintext_keys().derive("fuzz");
-    let manifest = Manifest::decode(&[input, &key.hash(input, &[])].concat(), &key)?;
+    let key = drive_keys().derive("fuzz");
+    let mut bytes = input.to_vec();
+    let hash = key.encrypt(&mut bytes, MAGIC.len(), &[]);
+    bytes.extend(hash);
+    let manifest = Manifest::decode(&bytes, &key)?;
     let decoded = Manifest::decode(&manifest.encode(&key), &key);
     assert_eq!(decoded, Some(manifest));
     Some(())

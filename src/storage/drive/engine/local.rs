@@ -108,7 +108,7 @@ impl LocalDrive {
                 compactor::run(&for_compactor, crashed, review_interval)
             })?;
             if drive.shared.is_standalone() {
-                // The replayed batches can lack parity: it was torn, or an older build wrote them.
+                // The replayed batches lack parity if its write was torn.
                 drop(drive.freeze());
                 drive.shared.schedule_run_repairs();
                 let checkpointer = Arc::clone(&drive.checkpointer);
@@ -202,8 +202,8 @@ impl LocalDrive {
 
     /// Returns the usage of the buckets with IDs in `buckets`, according to this drive's records.
     ///
-    /// Returns `None` until [`Self::advance_usage_full_count`] has counted a drive that an earlier
-    /// build wrote or that lost part of its index.
+    /// Returns `None` until [`Self::advance_usage_full_count`] has counted a drive that lost part
+    /// of its index, or whose counters have another version.
     pub fn usage(&self, buckets: Range<u64>) -> DriveFuture<Option<DriveUsage>> {
         self.submit_read(|shared| usage::read(shared, buckets))
     }

@@ -199,7 +199,7 @@ impl<'b> EncryptedRecord<'b> {
         record
     }
 
-    fn copy_ciphertext(&self) -> DecryptedRecord {
+    pub(super) fn copy_ciphertext(&self) -> DecryptedRecord {
         let files_offset = KEY_OFFSET + self.key_len;
         DecryptedRecord {
             bytes: self.hashed.to_vec(),

@@ -17,7 +17,7 @@ use crate::failpoint::Failpoints;
 use crate::index::RunMeta;
 use crate::os_error::is_unreadable;
 
-const MAGIC: [u8; 8] = *b"sarsenm1";
+pub(super) const MAGIC: [u8; 8] = *b"sarsenm1";
 const HASH_LEN: usize = 32;
 const PREFIX: &str = "MANIFEST-";
 const TEMP_NAME: &str = "MANIFEST.new";

@@ -115,15 +115,12 @@ pub(super) fn open(
     let cache = Arc::new(BlockCache::new(options.limits.cache_bytes));
     let opened_runs = open_runs(&runs, &mut manifest, &state.run_keys, &cache, &mut damage)?;
     let ids = open_segments(&segments, &manifest, &ids, writable).map_err(io)?;
-    // Runs without copies are from a build that wrote no parity either.
-    let has_parity = opened_runs.is_empty() || opened_runs.iter().any(|run| run.has_copy());
     let mut replayed = replay(
         &segments,
         expected.drive,
         &ids,
         manifest.replay,
         writable,
-        usize::from(has_parity),
         |batch, segment, offset| state.apply(batch, segment, offset).is_some(),
     )
     .map_err(io)?;

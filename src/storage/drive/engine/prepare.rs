@@ -94,9 +94,6 @@ impl Committer {
             return Err(Error::Full);
         }
         self.shared.root.raise_level(record.format_level())?;
-        if let Some(level) = queued.iter().map(|it| it.id.format_level()).max() {
-            self.shared.root.raise_level(level)?;
-        }
         let seq = record.header.seq;
         let hash = self.shared.run_keys.filter_hash(record_key.as_bytes());
         let is_newest = self

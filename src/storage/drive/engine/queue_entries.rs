@@ -13,7 +13,6 @@ use super::entry;
 use super::keys;
 use super::shared::EngineState;
 use crate::api::Error;
-use crate::format_level::FormatLevel;
 use crate::queue_entry::{QueueEntry, QueueEntryId, QueuePage, QueueRead, QueueScan, QueueWrite};
 
 /// The body length that marks a removal in the log.
@@ -61,11 +60,6 @@ impl Committer {
         if space < LogSpace::Low || space == LogSpace::Low && !write.insert.is_empty() {
             return Err(Error::Full);
         }
-        let ids = write.insert.iter().map(|it| &it.id).chain(&write.remove);
-        let level = ids
-            .map(QueueEntryId::format_level)
-            .fold(FormatLevel::DATA_SERVICES, Ord::max);
-        self.shared.root.raise_level(level)?;
         self.put_queue_changes(&write.insert, &write.remove);
         Ok(())
     }

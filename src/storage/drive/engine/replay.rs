@@ -49,14 +49,13 @@ pub(super) struct ReplayOutcome {
 /// visible. It is then read from the disk: after a failed sync, even in an earlier process, the
 /// page cache can hold data that never reached the disk, and later syncs report no error.
 ///
-/// Up to `max_unreadable` unreadable blocks per segment are left to parity; more fail the replay.
+/// One unreadable block per segment is left to parity; more fail the replay.
 pub(super) fn replay(
     segments: &Segments,
     drive: DriveId,
     ids: &[u64],
     from: LogPosition,
     writable: bool,
-    max_unreadable: usize,
     mut apply: impl FnMut(&Batch<'_>, &Segment, u32) -> bool,
 ) -> io::Result<ReplayOutcome> {
     let mut out = ReplayOutcome {
@@ -99,7 +98,7 @@ pub(super) fn replay(
         }
         let mut reader =
             SegmentReader::bypassing_cache(&segment, drive, segments.open_direct(id, false)?)?;
-        reader.enable_repair(segments, max_unreadable);
+        reader.enable_repair(segments, 1);
         let found = replay_segment(&mut reader, start_offset, &mut out, &mut apply)?;
         if found || id == from.segment {
             if let Some(previous) = out.active.replace(segment.clone()) {

@@ -135,7 +135,7 @@ fn torn_last_batch_is_not_damage() {
 
 #[test]
 fn drive_without_redundancy_gains_it_when_opened() {
-    // A member of a larger set has the files that earlier builds wrote on a standalone drive.
+    // A member of a larger set has the files of a standalone drive that lost all its copies.
     let (dir, donor) = (formatted_dir(), standalone());
     let path = dir.path();
     fill(path).close();

@@ -465,14 +465,11 @@ pub(super) fn commit_with_entry(sequence: u64) -> Commit {
 }
 
 #[test]
-fn queue_entries_are_encrypted_and_raise_the_format_level() {
+fn queue_entries_are_encrypted() {
     let (dir, commit) = (formatted_dir(), commit_with_entry(1));
     let drive = open_drive(dir.path());
     runtime().block_on(async { drive.commit(commit).await.unwrap() });
     drive.flush();
-    let json = fs::read(dir.path().join("sarsen.json")).unwrap();
-    let json: serde_json::Value = serde_json::from_slice(&json).unwrap();
-    assert_eq!(json["level"], crate::FormatLevel::DATA_SERVICES.0);
     let runs = fs::read_dir(dir.path().join("index/runs")).unwrap();
     let log = dir.path().join("index/log/0000000000000001.log");
     for path in runs.map(|run| run.unwrap().path()).chain([log]) {
@@ -536,12 +533,14 @@ fn format_level_is_stored_with_first_newer_record_and_never_lowered() {
         runtime().block_on(async { drive.commit(commit).await })
     };
     let drive = open_drive(dir.path());
-    write(&drive, 1, 1).unwrap();
+    let baseline = crate::FormatLevel::BASELINE.0;
+    let next = baseline + 1;
+    write(&drive, 1, baseline).unwrap();
     write(&drive, 2, u8::MAX).unwrap_err();
-    assert_eq!(levels(), [None; 2]);
-    write(&drive, 3, 2).unwrap();
-    assert_eq!(levels(), [Some(2); 2]);
+    assert_eq!(levels(), [Some(baseline.into()); 2]);
+    write(&drive, 3, next).unwrap();
+    assert_eq!(levels(), [Some(next.into()); 2]);
     drop(drive);
-    write(&open_drive(dir.path()), 4, 1).unwrap();
-    assert_eq!(levels(), [Some(2); 2]);
+    write(&open_drive(dir.path()), 4, baseline).unwrap();
+    assert_eq!(levels(), [Some(next.into()); 2]);
 }

@@ -4,8 +4,8 @@
 //! memtable changes, and writes the new counters to the same run as the records, so a crash cannot
 //! separate the two. They are never written to the log.
 //!
-//! Each flush also writes a *stamp* with its replay position. A build without counters moves that
-//! position and leaves the stamp, which tells the next startup to count the runs again.
+//! Each flush also writes a *stamp* with its replay position. If the stamp is missing or does not
+//! match, the next startup counts the runs again.
 
 mod count;
 #[cfg(test)]
@@ -75,7 +75,7 @@ struct TrackerState {
     flushed_until: Option<Instant>,
     flushes: u64,
     retry_at: Option<Instant>,
-    /// Makes flushes write neither counters nor a stamp, like a build without them.
+    /// Makes flushes write neither counters nor a stamp.
     #[cfg(test)]
     is_disabled: bool,
 }

@@ -50,7 +50,7 @@ impl BootstrapFile {
     /// Returns the final and the temporary file name.
     fn names(self) -> (&'static str, &'static str) {
         match self {
-            Self::AcceptorState => ("sarsen.pledge", "sarsen.pledge.new"),
+            Self::AcceptorState => ("sarsen.bootstrap", "sarsen.bootstrap.new"),
             Self::Layout => ("sarsen.layout", "sarsen.layout.new"),
             Self::SecretShare => ("sarsen.share", "sarsen.share.new"),
             Self::MasterKeys => ("sarsen.keys", "sarsen.keys.new"),

@@ -125,8 +125,8 @@ fn format_locked(
         identity: identity.clone(),
         geometry,
         mounted,
-        key_check: Some(secret.key_check_value(identity)),
-        level: FormatLevel::INITIAL,
+        key_check: secret.key_check_value(identity),
+        level: FormatLevel::BASELINE,
     };
     BootstrapFile::SecretShare.set(root, share).map_err(io)?;
     populate(root, &formatted).map_err(io)?;

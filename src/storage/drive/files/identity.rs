@@ -5,7 +5,7 @@ use types::{DeploymentId, DriveId, Geometry};
 
 use super::inspect::PathState::{self, Damaged};
 use crate::api::Identity;
-use crate::encryption::{DriveKeys, MAC_LEN, Secret, requires_encryption};
+use crate::encryption::{DriveKeys, MAC_LEN, Secret};
 use crate::format_level::{FormatLevel, SUPPORTED_LEVEL, TooNew};
 
 /// The file's name in the root of a drive. Its presence makes a directory a drive.
@@ -16,8 +16,8 @@ pub(super) const MAX_LEN: usize = 4096;
 /// The error for a file that fails its checksum.
 pub(super) const DAMAGED_REASON: &str = "sarsen.json is damaged";
 
-/// The format versions of unencrypted and of encrypted drives.
-const FORMATS: [u32; 2] = [1, 2];
+/// The version of the directory layout.
+const FORMAT: u32 = 2;
 const CHECKSUM_CONTEXT: &str = "sarsen drive identity v1";
 const CHECKSUM_FIELD: &str = ",\n  \"checksum\": \"";
 const END: &str = "\"\n}\n";
@@ -32,8 +32,8 @@ pub struct DriveFormat {
     /// Whether the directory was a mount point at format time. If so it must remain one, because
     /// without the mount the path leads to another disk.
     pub mounted: bool,
-    /// The check value of the drive's secret. `None` in format 1, which is not encrypted.
-    pub key_check: Option<[u8; MAC_LEN]>,
+    /// The check value of the drive's secret.
+    pub key_check: [u8; MAC_LEN],
     /// The highest format level of anything that the drive may hold.
     pub level: FormatLevel,
 }
@@ -43,26 +43,23 @@ pub struct DriveFormat {
 #[serde(deny_unknown_fields)]
 struct IdentityJson {
     format: u32,
-    #[serde(default, skip_serializing_if = "FormatLevel::is_initial")]
     level: FormatLevel,
     deployment: String,
     drive: String,
     pool: u16,
     set: u16,
-    place: u8,
+    index: u8,
     data: u8,
     parity: u8,
     mounted: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    check: Option<String>,
+    check: String,
 }
 
 /// The fields that keep their meaning in every format.
 #[derive(Deserialize)]
 struct VersionOnly {
     format: u32,
-    #[serde(default)]
-    level: FormatLevel,
+    level: Option<FormatLevel>,
     #[serde(default)]
     deployment: String,
 }
@@ -76,29 +73,29 @@ impl DriveFormat {
 
     /// Returns whether the drive is encrypted with `secret`.
     pub fn is_encrypted_with(&self, secret: &Secret) -> bool {
-        self.key_check == Some(secret.key_check_value(&self.identity))
+        self.key_check == secret.key_check_value(&self.identity)
     }
 
     /// Derives the drive's keys. Returns `None` if it is encrypted with another secret.
     pub(crate) fn keys(&self, secret: &Secret) -> Option<DriveKeys> {
-        let keys = DriveKeys::new(&self.identity, self.key_check.map(|_| secret));
-        (self.key_check.is_none() || self.is_encrypted_with(secret)).then_some(keys)
+        self.is_encrypted_with(secret)
+            .then(|| DriveKeys::new(&self.identity, secret))
     }
 
     /// Renders the file: JSON whose last field is a BLAKE3 checksum of the preceding bytes.
     pub(super) fn render(&self) -> String {
         let document = IdentityJson {
-            format: FORMATS[usize::from(self.key_check.is_some())],
+            format: FORMAT,
             level: self.level,
             deployment: self.identity.deployment.to_string(),
             drive: self.identity.drive.to_string(),
             pool: self.identity.pool,
             set: self.identity.set,
-            place: self.identity.drive_index,
+            index: self.identity.drive_index,
             data: self.geometry.data() as u8,
             parity: self.geometry.parity() as u8,
             mounted: self.mounted,
-            check: (self.key_check).map(|check| format!("{:032x}", u128::from_be_bytes(check))),
+            check: format!("{:032x}", u128::from_be_bytes(self.key_check)),
         };
         let json = serde_json::to_string_pretty(&document).expect("plain fields always serialise");
         let body = json.strip_suffix("\n}").unwrap_or(&json);
@@ -106,7 +103,7 @@ impl DriveFormat {
     }
 
     /// Parses the file, accepting only the exact output of [`Self::render`]. The error is
-    /// [`PathState::TooNew`] or [`PathState::Damaged`].
+    /// [`PathState::TooNew`], [`PathState::TooOld`] or [`PathState::Damaged`].
     pub(super) fn parse(bytes: &[u8]) -> Result<Self, PathState> {
         let text = std::str::from_utf8(bytes).map_err(|_| Damaged(DAMAGED_REASON))?;
         let (body, sum) = text
@@ -121,31 +118,28 @@ impl DriveFormat {
         let deployment = DeploymentId::parse(&version.deployment)
             .map_err(|_| Damaged("sarsen.json has invalid values"))?;
         let too_new = |error| PathState::TooNew(error, deployment);
-        let [.., newest] = FORMATS;
-        if version.format > newest {
+        if version.format > FORMAT {
             return Err(too_new(TooNew {
                 field: "drive format",
                 found: version.format,
-                supported: newest,
+                supported: FORMAT,
             }));
         }
-        TooNew::check(version.level, SUPPORTED_LEVEL).map_err(too_new)?;
+        let level = version
+            .level
+            .filter(|level| *level >= FormatLevel::BASELINE)
+            .ok_or(PathState::TooOld)?;
+        TooNew::check(level, SUPPORTED_LEVEL).map_err(too_new)?;
         Self::parse_supported(text, &json, version.format).map_err(Damaged)
     }
 
     /// Parses `json`, which is the file `text` without its checksum.
     fn parse_supported(text: &str, json: &str, format: u32) -> Result<Self, &'static str> {
-        if !FORMATS.contains(&format) {
+        if format != FORMAT {
             return Err("sarsen.json has an unsupported format version");
         }
         let document = serde_json::from_str(json).map_err(|_| "sarsen.json has invalid fields")?;
         let formatted = Self::from_document(&document).ok_or("sarsen.json has invalid values")?;
-        if formatted.key_check.is_none() && requires_encryption(formatted.identity.deployment) {
-            return Err(
-                "sarsen.json marks the drive as not encrypted, but its deployment requires \
-                 encryption",
-            );
-        }
         // Require the canonical form, so that different parsers cannot disagree about a file.
         if formatted.render() != text {
             return Err("sarsen.json is not in canonical form");
@@ -160,15 +154,14 @@ impl DriveFormat {
             drive: DriveId::parse(&document.drive).ok()?,
             pool: document.pool,
             set: document.set,
-            drive_index: document.place,
+            drive_index: document.index,
         };
-        let check = document.check.as_ref();
-        let check = check.map(|check| u128::from_str_radix(check, 16).map(u128::to_be_bytes));
+        let check = u128::from_str_radix(&document.check, 16).ok()?;
         (usize::from(identity.drive_index) < geometry.drives()).then_some(Self {
             identity,
             geometry,
             mounted: document.mounted,
-            key_check: check.transpose().ok()?,
+            key_check: check.to_be_bytes(),
             level: document.level,
         })
     }
@@ -199,11 +192,11 @@ pub(super) mod tests {
             drive_index: 3,
         };
         DriveFormat {
-            key_check: Some(secret().key_check_value(&identity)),
+            key_check: secret().key_check_value(&identity),
             identity,
             geometry: Geometry::new(2, 2).unwrap(),
             mounted: false,
-            level: FormatLevel::INITIAL,
+            level: FormatLevel::BASELINE,
         }
     }
 
@@ -227,28 +220,30 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn both_formats_match_fixtures() {
-        let first = DriveFormat {
-            key_check: None,
-            ..sample()
-        };
-        for (golden, formatted) in [
-            (include_str!("fixtures/sarsen-1.json"), first),
-            (include_str!("fixtures/sarsen-2.json"), sample()),
-        ] {
-            assert_eq!(formatted.render(), golden);
-            assert_eq!(DriveFormat::parse(golden.as_bytes()), Ok(formatted));
-        }
+    fn identity_matches_fixture() {
+        let golden = include_str!("fixtures/sarsen.json");
+        assert_eq!(sample().render(), golden);
+        assert_eq!(DriveFormat::parse(golden.as_bytes()), Ok(sample()));
     }
 
     #[test]
-    fn rejects_unencrypted_drive_in_encrypted_deployment() {
-        let mut forged = sample();
-        forged.identity.deployment = crate::new_deployment_id([1; 10]);
-        assert!(DriveFormat::parse(forged.render().as_bytes()).is_ok());
-        forged.key_check = None;
-        let result = DriveFormat::parse(forged.render().as_bytes());
-        assert!(result.unwrap_err().to_string().contains("not encrypted"));
+    fn too_old_drive_is_neither_damaged_nor_blank() {
+        let level = FormatLevel(FormatLevel::BASELINE.0 - 1);
+        for text in [
+            include_str!("fixtures/too-old-1.json"),
+            include_str!("fixtures/too-old-2.json"),
+            &DriveFormat { level, ..sample() }.render(),
+        ] {
+            let dir = crate::files::temp_dir::TempDir::new();
+            let file = dir.path().join(FILE_NAME);
+            std::fs::write(&file, text).unwrap();
+            assert_eq!(crate::inspect(dir.path()), PathState::TooOld);
+            assert_eq!(crate::inspect_unused(dir.path()), None);
+            crate::unformat(dir.path()).unwrap();
+            let error = format_at(dir.path()).unwrap_err();
+            assert!(error.to_string().contains("`sarsen migrate`"), "{error}");
+            assert_eq!(std::fs::read_to_string(file).unwrap(), text);
+        }
     }
 
     #[test]
@@ -283,7 +278,7 @@ pub(super) mod tests {
             (
                 "\"format\": 2",
                 "\"format\": 1",
-                "sarsen.json is not in canonical form",
+                "sarsen.json has an unsupported format version",
             ),
             (
                 "\"format\": 2",
@@ -296,8 +291,8 @@ pub(super) mod tests {
                 "sarsen.json has no format version",
             ),
             (
-                "\"place\": 3",
-                "\"place\": 4",
+                "\"index\": 3",
+                "\"index\": 4",
                 "sarsen.json has invalid values",
             ),
             (
@@ -334,7 +329,7 @@ pub(super) mod tests {
         }
         for newer in ["3", "2,\n  \"level\": 200"] {
             let fields = format!("\"format\": {newer},\n  \"extra\": 1");
-            let text = with_checksum(&body.replace("\"format\": 2", &fields));
+            let text = with_checksum(&body.replace("\"format\": 2,\n  \"level\": 8", &fields));
             let parsed = DriveFormat::parse(text.as_bytes());
             assert!(matches!(parsed, Err(PathState::TooNew(..))), "{parsed:?}");
         }

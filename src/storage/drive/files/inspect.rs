@@ -13,7 +13,7 @@ use super::bootstrap_file::is_bootstrap_file;
 use super::fs_util;
 use super::identity::{self, DriveFormat};
 use crate::AUDIT_QUEUES;
-use crate::format_level::TooNew;
+use crate::format_level::{TooNew, TooOld};
 
 /// The directories of a drive.
 pub(super) const INDEX: &str = "index";
@@ -53,6 +53,8 @@ pub enum PathState {
     Damaged(&'static str),
     /// A drive whose intact identity file names a newer format or format level, and its deployment.
     TooNew(TooNew, DeploymentId),
+    /// A drive whose intact identity file names no format level, or one below the baseline.
+    TooOld,
     /// The path cannot be read.
     Unreadable(Errno),
 }
@@ -83,6 +85,7 @@ impl fmt::Display for PathState {
             }
             Self::Damaged(reason) => f.write_str(reason),
             Self::TooNew(error, _) => write!(f, "the drive was {error}"),
+            Self::TooOld => write!(f, "the drive was {TooOld}"),
             Self::Unreadable(errno) => write!(f, "cannot be read: {errno}"),
         }
     }
@@ -112,7 +115,9 @@ pub(super) fn examine_unused(root: &OwnedFd) -> Option<PathState> {
     let index = names.iter().position(|name| name == identity::FILE_NAME)?;
     names.remove(index);
     let state = examine_unformatted(root, names, is_mount(root).ok()?).ok()?;
-    matches!(state, PathState::Empty { .. }).then_some(state)
+    let is_unused = matches!(state, PathState::Empty { .. })
+        && !matches!(examine_root(root), Ok((PathState::TooOld, _)));
+    is_unused.then_some(state)
 }
 
 /// Like [`inspect`], but also returns open handles if the identity is valid.

@@ -266,35 +266,31 @@ fn empty_run_has_no_entries() {
 }
 
 #[test]
-fn both_formats_match_fixtures() {
+fn run_matches_fixture() {
     let entry = |n: u32| {
         let key = format!("bucket/key-{:03}{:032}", n / 2, n % 2).into_bytes();
         (key, (n % 7 != 3).then(|| n.to_le_bytes().repeat(3)))
     };
     let model: Model = (0..40).map(entry).collect();
-    for (secret, fixture) in [
-        (None, &include_bytes!("fixtures/v1.run")[..]),
-        (Some(secret()), include_bytes!("fixtures/v2.run")),
-    ] {
-        let dir = TestDir::new("fixture");
-        let run_keys = RunKeys::new(&DriveKeys::new(&identity(1, 2), secret.as_ref()));
-        let path = dir.path(RunId(7));
-        let mut writer = RunWriter::create(&path, RunId(7), &run_keys, 1000).unwrap();
-        for (key, value) in &model {
-            writer.add(key, value.as_deref()).unwrap();
-        }
-        let meta = writer.finish().unwrap();
-        let written = std::fs::read(&path).unwrap();
-        assert!(written == fixture, "the on-disk format has changed");
-        let run = Run::open(&path, &meta, &run_keys, Arc::new(BlockCache::new(0)));
-        let mut read = Model::new();
-        let collect = |item: SalvageItem<'_>| {
-            if let SalvageItem::Entry(key, value) = item {
-                read.insert(key.to_vec(), value.map(<[u8]>::to_vec));
-            }
-            Ok(())
-        };
-        run.unwrap().for_each_salvageable(collect).unwrap();
-        assert_eq!(read, model);
+    let fixture = include_bytes!("fixtures/sample.run");
+    let dir = TestDir::new("fixture");
+    let run_keys = RunKeys::new(&DriveKeys::new(&identity(1, 2), &secret()));
+    let path = dir.path(RunId(7));
+    let mut writer = RunWriter::create(&path, RunId(7), &run_keys, 1000).unwrap();
+    for (key, value) in &model {
+        writer.add(key, value.as_deref()).unwrap();
     }
+    let meta = writer.finish().unwrap();
+    let written = std::fs::read(&path).unwrap();
+    assert!(written == fixture, "the on-disk format has changed");
+    let run = Run::open(&path, &meta, &run_keys, Arc::new(BlockCache::new(0)));
+    let mut read = Model::new();
+    let collect = |item: SalvageItem<'_>| {
+        if let SalvageItem::Entry(key, value) = item {
+            read.insert(key.to_vec(), value.map(<[u8]>::to_vec));
+        }
+        Ok(())
+    };
+    run.unwrap().for_each_salvageable(collect).unwrap();
+    assert_eq!(read, model);
 }

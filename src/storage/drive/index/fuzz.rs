@@ -13,7 +13,7 @@ use super::block::{BlockBuilder, BlockCursor};
 use super::encryption::Section;
 use super::run::Footer;
 use super::{BlockCache, ReadMode, Run, RunId, RunKeys, RunMeta, varint};
-use crate::fuzz::plaintext_keys;
+use crate::fuzz::drive_keys;
 
 type Entries = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
@@ -108,7 +108,7 @@ fn assemble_run(input: &[u8], run_keys: &RunKeys) -> Option<(Vec<u8>, RunMeta)> 
 
 /// Opens, verifies, searches and scans a run file that is held in memory.
 pub fn index_run(input: &[u8]) -> Option<()> {
-    let run_keys = RunKeys::new(&plaintext_keys());
+    let run_keys = RunKeys::new(&drive_keys());
     let (bytes, meta) = assemble_run(input, &run_keys)?;
     let mut file = File::from(memfd_create("run", MemfdFlags::CLOEXEC).expect("memfd_create"));
     file.write_all(&bytes).expect("write to a memfd");

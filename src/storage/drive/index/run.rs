@@ -157,9 +157,7 @@ impl BlockIndex {
             false => (&*self.last, Bound::Included(())),
         };
         let mut end_key = end_key.to_vec();
-        // Earlier builds let blocks span key spaces. Their first separator has only one byte.
-        if metadata_space(self.start(0)).is_some()
-            && let Some(space) = metadata_space(start)
+        if let Some(space) = metadata_space(start)
             && metadata_space(&end_key) != Some(space)
             && let Some(next_space) = space.checked_add(1)
         {
@@ -668,20 +666,5 @@ impl RunIter {
         }
         self.block = Some(block);
         self.cursor.reset(self.bytes.as_slice())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Such a block may have held deletions of records, which must not reappear.
-    #[test]
-    fn block_of_earlier_build_can_span_metadata_and_records() {
-        let (first, last) = ([0, 0, 0, 0, 0, 0, 0, 0, 9], [0, 0, 0, 0, 0, 0, 0, 5, 1]);
-        let bytes = [&[9][..], &first, &[9], &last, &[1, 0, 100]].concat();
-        let index = BlockIndex::from_bytes(&bytes).unwrap();
-        let expected = (&first[..], Bound::Included(last.to_vec()));
-        assert_eq!(index.key_range(0), expected);
     }
 }

@@ -146,14 +146,11 @@ impl ErasureSet {
             }
             EntrySource::Change(source) => {
                 let backlog = &self.backlog;
-                if backlog.rules.get().is_none()
-                    && backlog.requires_rules.load(Ordering::Relaxed)
-                    && self.supports_queue()
-                {
+                if backlog.rules.get().is_none() && backlog.requires_rules.load(Ordering::Relaxed) {
                     return Err(NOT_LEASEHOLDER);
                 }
                 let rules = backlog.rules_for(record_key.bucket());
-                if !rules.is_empty() && self.supports_queue() {
+                if !rules.is_empty() {
                     let context = source.context();
                     let change = source.to_change(record_key, header, &context);
                     let new = rules.iter().flat_map(|rules| rules.entries_for(&change));
@@ -187,7 +184,7 @@ impl ErasureSet {
                 ChangeKind::DeleteMarkerCreated | ChangeKind::VersionDeleted
             );
         for entry in new {
-            let owner = entry.owner.filter(|_| self.supports_queue_owners());
+            let owner = entry.owner;
             let (limit, mut state) = (entry.limit, self.backlog.state.lock());
             let backlog = state.target(entry.target);
             let is_full =

@@ -232,7 +232,7 @@ impl ErasureSet {
         let (mut stored, all) = (ObjectMetadata::default(), DriveMask::all(self.len()));
         let is_expiry =
             delete.context.as_ref().map(|it| it.origin) == Some(ChangeOrigin::Lifecycle);
-        if is_expiry && header.kind == RecordKind::DeleteMarker && self.supports_queue() {
+        if is_expiry && header.kind == RecordKind::DeleteMarker {
             stored.receipts.push(Receipt::EXPIRY);
         }
         let payload = shardless_payload(self, &loc.record_key, header, &stored, all);

@@ -113,9 +113,6 @@ impl ErasureSet {
         lease: Lease,
         foreign: &ForeignVersion,
     ) -> Result<(), Error> {
-        if !self.supports_foreign_versions() {
-            return Err(Error::Unavailable(Cause::FormatLevelTooLow));
-        }
         let (key, selector) = (&loc.record_key, selector_of_id(foreign.id));
         let recovered =
             recover_key_presuming(self, guard, key, loc.slot, selector, WaitFor::Quorum).await?;
@@ -228,10 +225,8 @@ impl ErasureSet {
             MetadataUpdate::LegalHold(_) => &mut changed.legal_hold,
             _ => return,
         };
-        if self.supports_foreign_versions() {
-            let now = NanoTimestamp::from(self.majority_time().unwrap_or_default());
-            let replaced = time.unwrap_or_else(|| header.precise_modified());
-            *time = Some(now.max(replaced.add_nanos(1)));
-        }
+        let now = NanoTimestamp::from(self.majority_time().unwrap_or_default());
+        let replaced = time.unwrap_or_else(|| header.precise_modified());
+        *time = Some(now.max(replaced.add_nanos(1)));
     }
 }

@@ -91,9 +91,6 @@ impl ErasureSet {
         match version {
             None => (VersionSelector::Latest, None),
             Some(VersionId::Null) => (VersionSelector::Null, None),
-            Some(VersionId::Versioned(id)) if !self.supports_foreign_versions() => {
-                (VersionSelector::CreatedAt(id), None)
-            }
             Some(VersionId::Versioned(id)) if self.leaseholder.may_have_issued(id) => (
                 VersionSelector::CreatedAt(id),
                 Some(VersionSelector::Id(id)),

@@ -53,13 +53,6 @@ impl ErasureSet {
         responses: &DriveResponses,
         removal: Removal,
     ) -> Result<(), Error> {
-        let has_record = |drive_index| {
-            let replica = responses.replica(drive_index, header);
-            replica.is_some_and(|replica| replica.record.is_some())
-        };
-        if !self.may_hold_locks(loc) && !(0..self.len()).any(has_record) {
-            return Ok(());
-        }
         let is_lockable = || header.kind == RecordKind::Object && self.lock_config(loc).is_some();
         let is_discard = removal == Removal::OfDamagedVersion;
         let lock = match self.read_lock(loc, header, responses).await {
@@ -107,7 +100,7 @@ impl ErasureSet {
     ) -> Result<(), Error> {
         let may_replace_lock = match versioning {
             Versioning::Off => self.predates_recovery(loc),
-            Versioning::Suspended => self.may_hold_locks(loc),
+            Versioning::Suspended => true,
             Versioning::Enabled => false,
         };
         if !may_replace_lock {

@@ -86,10 +86,7 @@ impl DurableQueue {
     /// pending entry. Returns their number, or `None` if the attempt failed and changed nothing.
     pub(super) async fn toggle_dead_letters(&self, ids: &[QueueEntryId]) -> Option<u64> {
         let slot = ids.first()?.change.slot;
-        let home = self
-            .sets_of(ids.first()?)
-            .last()
-            .filter(|it| it.supports_queue_owners())?;
+        let home = self.sets_of(ids.first()?).last()?;
         let (mut bodies, _) = self.fetch_bodies(ids.to_vec()).await;
         // A repair would remove the copies before they are in the backlog.
         let _lock = self.lock_set(home).await;

@@ -74,18 +74,6 @@ impl ChecksumKind {
         }
     }
 
-    /// Returns the level that the cluster must have reached before such a checksum is stored.
-    pub fn format_level(self) -> FormatLevel {
-        match self {
-            Self::Crc32 | Self::Crc32c | Self::Sha1 | Self::Sha256 | Self::Crc64Nvme => {
-                FormatLevel::INITIAL
-            }
-            Self::Sha512 | Self::Md5 | Self::XxHash64 | Self::XxHash3 | Self::XxHash128 => {
-                FormatLevel::OBJECT_LOCK
-            }
-        }
-    }
-
     fn from_code(code: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.code() == code)
     }
@@ -187,9 +175,6 @@ pub struct ObjectMetadata {
     /// For objects: the ID of the upload that produced it. For uploads: its own ID, once completion
     /// has started.
     pub upload: Option<SequenceNumber>,
-    /// For uploads: whether clients must present the authentication tag of the upload ID. False for
-    /// uploads that earlier builds created.
-    pub has_tagged_id: bool,
     /// For uploads: the ID that the object will get, if it is a foreign version.
     pub foreign_upload: Option<(VersionId, ForeignOrigin)>,
     /// When the tags and the lock last changed.
@@ -235,8 +220,6 @@ const REQUIRED_CHECKSUM: u8 = 6;
 const UPLOAD: u8 = 7;
 const ENVELOPE: u8 = 8;
 const VERSION_MAC: u8 = 9;
-/// An empty section.
-const TAGGED_ID: u8 = 10;
 /// `legal hold (1) ‖ retention mode (1) ‖ retain-until date in Unix milliseconds (8)`. A code of 0
 /// means that the value is not set.
 const OBJECT_LOCK: u8 = MUST_UNDERSTAND | 11;
@@ -255,9 +238,7 @@ const FOREIGN_UPLOAD: u8 = MUST_UNDERSTAND | 13;
 /// a new level; without one it can never be committed.
 fn section_level(tag: u8) -> FormatLevel {
     match tag {
-        CHANGE_TIMES | FOREIGN_UPLOAD | RECEIPTS => FormatLevel::DATA_SERVICES,
-        OBJECT_LOCK => FormatLevel::OBJECT_LOCK,
-        ..MUST_UNDERSTAND => FormatLevel::INITIAL,
+        ..MUST_UNDERSTAND | OBJECT_LOCK | FOREIGN_UPLOAD => FormatLevel::BASELINE,
         MUST_UNDERSTAND.. => FormatLevel(u8::MAX),
     }
 }
@@ -270,7 +251,7 @@ impl ObjectMetadata {
     /// Encodes the metadata for storage in a record.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(192 + self.envelope.as_ref().map_or(0, Vec::len));
-        out.push(FormatLevel::INITIAL.0);
+        out.push(FormatLevel::BASELINE.0);
         for (tag, pairs) in [
             (HEADERS, &self.headers),
             (USER, &self.user),
@@ -309,15 +290,12 @@ impl ObjectMetadata {
                 ChecksumForm::FullObject => 2,
             };
             put_section(&mut out, REQUIRED_CHECKSUM, |out| {
-                put_checksum_kind(out, required.kind);
+                out.push(required.kind.code());
                 out.push(form);
             });
         }
         if let Some(upload) = self.upload {
             put_section(&mut out, UPLOAD, |out| out.extend(upload.to_bytes()));
-        }
-        if self.has_tagged_id {
-            put_section(&mut out, TAGGED_ID, |_| {});
         }
         put_foreign_sections(&mut out, self);
         if !self.lock.is_empty() {
@@ -390,7 +368,6 @@ impl ObjectMetadata {
                 CHANGE_TIMES => metadata.changed = content.change_times()?,
                 FOREIGN_UPLOAD => metadata.foreign_upload = Some(content.foreign_upload()?),
                 RECEIPTS => metadata.receipts = content.receipts()?,
-                TAGGED_ID => metadata.has_tagged_id = true,
                 OBJECT_LOCK => metadata.lock = content.lock()?,
                 MUST_UNDERSTAND.. => return Err(TooNew),
                 _ => metadata.unknown_sections.push((tag, content.0.to_vec())),
@@ -400,16 +377,11 @@ impl ObjectMetadata {
     }
 }
 
-/// Raises the format level in the first byte of `out` to at least `needed`.
-fn raise_level(out: &mut [u8], needed: FormatLevel) {
-    if let Some(level) = out.first_mut() {
-        *level = needed.0.max(*level);
-    }
-}
-
 /// Appends a section, and raises the level in the first byte of `out` to that of the section.
 fn put_section(out: &mut Vec<u8>, tag: u8, fill: impl FnOnce(&mut Vec<u8>)) {
-    raise_level(out, section_level(tag));
+    if let Some(level) = out.first_mut() {
+        *level = section_level(tag).0.max(*level);
+    }
     out.push(tag);
     let len_offset = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -426,13 +398,8 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-fn put_checksum_kind(out: &mut Vec<u8>, kind: ChecksumKind) {
-    raise_level(out, kind.format_level());
-    out.push(kind.code());
-}
-
 fn put_checksum(out: &mut Vec<u8>, checksum: &Checksum) {
-    put_checksum_kind(out, checksum.kind);
+    out.push(checksum.kind.code());
     out.extend_from_slice(&checksum.composite.unwrap_or(0).to_le_bytes());
     put_bytes(out, &checksum.sum);
 }
@@ -712,7 +679,6 @@ mod tests {
             }),
             version_mac: Some([9; 16]),
             upload: Some(SequenceNumber::new(types::Epoch::new(0, 2), 3)),
-            has_tagged_id: true,
             foreign_upload: None,
             changed: ChangeTimes::default(),
             receipts: Vec::new(),
@@ -729,7 +695,7 @@ mod tests {
     }
 
     #[test]
-    fn lock_section_has_a_stable_encoding_and_raises_the_level() {
+    fn lock_section_has_a_stable_encoding() {
         let retention = Retention {
             mode: RetentionMode::Compliance,
             until: Timestamp::from_millis(258),
@@ -741,13 +707,13 @@ mod tests {
             },
             ..ObjectMetadata::default()
         };
-        let bytes = [3, 0x8b, 10, 0, 0, 0, 1, 2, 2, 1, 0, 0, 0, 0, 0, 0];
+        let bytes = [8, 0x8b, 10, 0, 0, 0, 1, 2, 2, 1, 0, 0, 0, 0, 0, 0];
         assert_eq!(metadata.encode(), bytes[..]);
         assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
     }
 
     #[test]
-    fn receipts_have_a_stable_encoding_and_raise_the_level() {
+    fn receipts_have_a_stable_encoding() {
         let receipt = Receipt {
             resync: 3,
             digest: 4,
@@ -759,13 +725,13 @@ mod tests {
             ..ObjectMetadata::default()
         };
         let stored =
-            b"\x04\x1e\x1a\0\0\0\x01\0\0\0\0\0\0\0\x02\x03\0\0\0\x04\0\0\0\0\0\0\0\x01\0\0\0v";
+            b"\x08\x1e\x1a\0\0\0\x01\0\0\0\0\0\0\0\x02\x03\0\0\0\x04\0\0\0\0\0\0\0\x01\0\0\0v";
         assert_eq!(*metadata.encode(), *stored);
         assert_eq!(ObjectMetadata::decode(stored), Ok(metadata));
     }
 
     #[test]
-    fn foreign_sections_have_a_stable_encoding_and_raise_the_level() {
+    fn foreign_sections_have_a_stable_encoding() {
         let id = VersionId::Versioned(SequenceNumber::from_bytes([9; 16]));
         let metadata = ObjectMetadata {
             changed: ChangeTimes {
@@ -777,7 +743,7 @@ mod tests {
         };
         let times = [[0; 8], [2, 1, 0, 0, 0, 0, 0, 0], [0; 8]];
         let sections: [&[u8]; 4] = [
-            &[4, 12, 24, 0, 0, 0],
+            &[8, 12, 24, 0, 0, 0],
             times.as_flattened(),
             &[0x8d, 17, 0, 0, 0, 2],
             &[9; 16],
@@ -787,7 +753,7 @@ mod tests {
     }
 
     #[test]
-    fn checksum_algorithm_raises_the_level_wherever_it_is_stored() {
+    fn checksum_algorithm_round_trips_wherever_it_is_stored() {
         let changes: [fn(&mut ObjectMetadata, ChecksumKind); 3] = [
             |it, kind| it.checksums[0].kind = kind,
             |it, kind| it.extents[0].checksum.as_mut().unwrap().kind = kind,
@@ -805,7 +771,6 @@ mod tests {
             };
             change(&mut metadata, kind);
             let bytes = metadata.encode();
-            assert_eq!(bytes[0], kind.format_level().0);
             assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
         }
     }
@@ -818,7 +783,7 @@ mod tests {
         let decodable = (1..bytes.len())
             .filter(|len| ObjectMetadata::decode(&bytes[..*len]).is_ok())
             .count();
-        assert_eq!(decodable, 10);
+        assert_eq!(decodable, 9);
         assert_eq!(ObjectMetadata::decode(&[]), Err(Corrupt));
         assert_eq!(ObjectMetadata::decode(&[0]), Err(Corrupt));
     }
@@ -835,7 +800,7 @@ mod tests {
 
     #[test]
     fn higher_level_or_must_understand_section_is_too_new() {
-        for bytes in [&[FormatLevel::NEWEST.0 + 1][..], &[1, 200, 0, 0, 0, 0]] {
+        for bytes in [&[FormatLevel::NEWEST.0 + 1][..], &[8, 200, 0, 0, 0, 0]] {
             assert_eq!(ObjectMetadata::decode(bytes), Err(TooNew));
         }
     }

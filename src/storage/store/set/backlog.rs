@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use drive::{FormatLevel, QueueEntryId, RecordKey};
+use drive::{QueueEntryId, RecordKey};
 use parking_lot::Mutex;
 use placement::Location;
 use tokio::sync::Notify;
@@ -152,21 +152,9 @@ impl BacklogState {
 }
 
 impl ErasureSet {
-    /// Returns whether the cluster's format level allows queue entries.
-    pub(crate) fn supports_queue(&self) -> bool {
-        let source = self.bucket_state.get();
-        source.is_some_and(|it| it.format_level() >= FormatLevel::DATA_SERVICES)
-    }
-
-    /// Returns whether the cluster's format level allows entries with owners, and dead letters.
-    pub(crate) fn supports_queue_owners(&self) -> bool {
-        let source = self.bucket_state.get();
-        source.is_some_and(|it| it.format_level() >= FormatLevel::TENANTS)
-    }
-
     /// Returns whether this process maintains queue entries on the drives.
     pub(crate) fn uses_queue(&self) -> bool {
-        self.backlog.rules.get().is_some() && self.supports_queue()
+        self.backlog.rules.get().is_some()
     }
 }
 

@@ -53,23 +53,11 @@ impl ErasureSet {
     /// Rejects a record that some node of the cluster may be unable to read.
     pub(crate) fn check_format_level(&self, record: &Record) -> Result<(), Error> {
         let (level, source) = (record.format_level(), self.bucket_state.get());
-        match level.is_initial() || source.is_some_and(|it| level <= it.format_level()) {
+        match level <= FormatLevel::BASELINE || source.is_some_and(|it| level <= it.format_level())
+        {
             true => Ok(()),
             false => Err(Error::Unavailable(Cause::FormatLevelTooLow)),
         }
-    }
-
-    /// Returns whether the cluster's format level permits foreign versions and change times.
-    pub(crate) fn supports_foreign_versions(&self) -> bool {
-        let source = self.bucket_state.get();
-        source.is_some_and(|it| it.format_level() >= FormatLevel::DATA_SERVICES)
-    }
-
-    /// Returns whether a key can have records with a lock.
-    pub(crate) fn may_hold_locks(&self, loc: &KeyLocation) -> bool {
-        let source = self.bucket_state.get();
-        source.is_some_and(|it| it.format_level() >= FormatLevel::OBJECT_LOCK)
-            || self.predates_recovery(loc)
     }
 
     /// Returns whether a key's bucket may have lost its versioning and object lock settings.

@@ -106,11 +106,9 @@ impl Leaseholder {
         }
     }
 
-    /// Returns whether this deployment may have issued a sequence number. Earlier releases counted
-    /// from zero in every deployment.
+    /// Returns whether this deployment may have issued a sequence number.
     pub(crate) fn may_have_issued(&self, seq: SequenceNumber) -> bool {
-        let counts_from = |base: u64| seq.sequence.wrapping_sub(base) < DEPLOYMENT_SEQUENCES;
-        counts_from(self.sequence_base) || counts_from(0)
+        seq.sequence.wrapping_sub(self.sequence_base) < DEPLOYMENT_SEQUENCES
     }
 
     /// Returns whether `lease`, or a later one of its slot, may yet give this ID to a version.

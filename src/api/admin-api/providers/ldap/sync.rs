@@ -10,9 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use auth::DistinguishedName;
-use cluster_state::{
-    ClusterState, Command, FormatLevel, IdentityChange, LookupOutcome, State, User,
-};
+use cluster_state::{ClusterState, Command, IdentityChange, LookupOutcome, State, User};
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 
@@ -167,7 +165,7 @@ impl SyncPass<'_> {
                 && outcome.apply_to(user.lookup_failure, now_ms) != user.lookup_failure
         };
         users.retain(|name| before.identities.users.get(name).is_some_and(is_affected));
-        if users.is_empty() || before.format_level < FormatLevel::TENANTS {
+        if users.is_empty() {
             return Ok(());
         }
         let change = IdentityChange::RecordLdapLookups {

@@ -21,7 +21,9 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) fn create(name: &str) -> Command {
     Command::CreateBucket {
         name: name.into(),
+        id: 1,
         created_ms: 1,
+        object_lock: false,
     }
 }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cluster_state::{ClusterState, State};
+use drive::{FormatLevel, TooOld};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use server_config::Config;
@@ -24,16 +25,16 @@ const FSTAB: &str = "/etc/fstab";
 const MOUNT_TABLE: &str = "/proc/self/mounts";
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 struct Contents {
+    /// The format level of the state directory. `None` if it is below the baseline.
+    format_level: Option<FormatLevel>,
     deployment: String,
     /// The mount points that have held this node's drives.
-    #[serde(default)]
     mounts: BTreeSet<PathBuf>,
     /// The directories of this node's drives at its last start.
-    #[serde(default)]
     drives: BTreeSet<PathBuf>,
     /// The pools that may hold data, by number. `server --check` cannot read the cluster state.
-    #[serde(default)]
     pools: BTreeMap<u16, RecordedPool>,
 }
 
@@ -172,6 +173,22 @@ impl DeploymentRecord {
         DeploymentId::parse(&self.contents.deployment).ok()
     }
 
+    /// Fails if the record is below the baseline format level.
+    pub(super) fn check_not_too_old(&self) -> Result<(), DiscoveryError> {
+        if let Some(path) = &self.path
+            && self.deployment().is_some()
+            && self.contents.format_level.is_none()
+        {
+            return Err(DiscoveryError::Unusable {
+                path: path.clone(),
+                found: format!(
+                    "the state directory was {TooOld}; set another SARSEN_STATE_DIR for the new one"
+                ),
+            });
+        }
+        Ok(())
+    }
+
     /// Fails if another deployment than `found` is recorded. `None` stands for a new one.
     pub(super) fn check_deployment(
         &self,
@@ -233,6 +250,7 @@ impl DeploymentRecord {
         };
         let mounted = read_mount_points(MOUNT_TABLE);
         let mut contents = self.contents.clone();
+        contents.format_level = Some(FormatLevel::BASELINE);
         contents.deployment = deployment.to_string();
         contents.drives.clone_from(&self.drives);
         let mounts = drives.filter_map(|drive| mount_point_of(&resolve(drive), &mounted));

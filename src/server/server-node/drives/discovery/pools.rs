@@ -14,8 +14,7 @@ const POOLS_KEY: &str = "pools";
 /// Metadata key of a JSON map from pool numbers to their command-line drive arguments.
 const PATTERNS_KEY: &str = "patterns";
 
-/// Returns the arguments that named each pool at the last start. Empty if the release that ran then
-/// did not record them.
+/// Returns the arguments that named each pool at the last start.
 pub(super) async fn stored_patterns(topology: &Topology) -> BTreeMap<u16, String> {
     let mut patterns = BTreeMap::new();
     for drive in topology.open_drives() {

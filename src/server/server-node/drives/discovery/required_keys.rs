@@ -77,12 +77,7 @@ impl RequiredKeys {
         })?;
         let read = || {
             let (since, text) = cipher.decrypt(RECORD_NAME, &record?)?;
-            // Earlier builds wrote `used` alone.
-            let (used, versions) = serde_json::from_slice(&text)
-                .or_else(|_| {
-                    serde_json::from_slice(&text).map(|used| (used, KeyVersions::default()))
-                })
-                .ok()?;
+            let (used, versions) = serde_json::from_slice(&text).ok()?;
             Some(Self {
                 since,
                 used,
@@ -251,21 +246,6 @@ mod tests {
             jobs,
             ..MasterKeyState::default()
         }
-    }
-
-    #[test]
-    fn reads_file_written_by_earlier_build() {
-        let dir = tempfile::tempdir().unwrap();
-        let cipher = StateCipher::new(&ClusterSecret::from_bytes([1; 32]));
-        let file = cipher
-            .encrypt(RECORD_NAME, 2, br#"{"kes/main":3}"#)
-            .unwrap();
-        std::fs::write(dir.path().join("sarsen.keys"), file).unwrap();
-        let required = RequiredKeys::read(dir.path(), &cipher).unwrap();
-        assert_eq!(
-            (required.since, required.used),
-            (2, used_keys(&[("kes/main", 3)]))
-        );
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -12,7 +12,7 @@ use support::{AtomicFile, sync_parent};
 
 use crate::drives::discovery::bootstrap_files::map_drives;
 use crate::drives::discovery::inspect::{INSPECT_TIMEOUT, drive_format, run_parallel};
-use crate::drives::discovery::{legacy_format, shares};
+use crate::drives::discovery::shares;
 
 const FILE_NAME: &str = "cluster-secret";
 
@@ -109,24 +109,16 @@ impl SecretLocation {
     ) -> Result<ClusterSecret, SecretError> {
         let Some(secret) = self.load_external()? else {
             // This also covers a state directory that is configured for the first time.
-            let mut found = map_drives(drives, shares::read_from_drive).concat();
-            let combined = ClusterSecret::combine(&found).or_else(|| {
-                found.extend(map_drives(drives, legacy_format::read_shares).concat());
-                ClusterSecret::combine(&found)
-            });
-            return combined.ok_or_else(|| match found.is_empty() {
+            let found = map_drives(drives, shares::read_from_drive).concat();
+            return ClusterSecret::combine(&found).ok_or_else(|| match found.is_empty() {
                 true => SecretError::Missing(self.to_string()),
                 false => SecretError::TooFewShares,
             });
         };
-        let (drive_secret, candidate) = (secret.drive_secret(), secret.clone());
-        let verifies = move |path: &Path, drive: &DriveFormat| {
-            legacy_format::verify_secret(path, drive, &candidate)
-        };
+        let drive_secret = secret.drive_secret();
         let is_valid = drives
             .iter()
-            .any(|(_, it)| it.is_encrypted_with(&drive_secret))
-            || map_drives(drives, verifies).contains(&true);
+            .any(|(_, it)| it.is_encrypted_with(&drive_secret));
         let mismatch = || SecretError::Mismatch(self.to_string());
         is_valid.then_some(secret).ok_or_else(mismatch)
     }

@@ -475,8 +475,8 @@ fn classifies_directory_contents() {
         identity: identity(drive),
         geometry: Geometry::new(2, 2).unwrap(),
         mounted: true,
-        key_check: None,
-        level: drive::FormatLevel::INITIAL,
+        key_check: [0; 16],
+        level: drive::FormatLevel::BASELINE,
     };
     let policy = |requires_mount| DirPolicy {
         requires_mount,
@@ -498,6 +498,7 @@ fn classifies_directory_contents() {
         PathState::Formatted(formatted(2)),
         PathState::Unmounted(formatted(1)),
         PathState::Missing,
+        PathState::TooOld,
         PathState::Damaged("it is damaged"),
         PathState::Empty { mounted: false },
     ];

@@ -224,7 +224,12 @@ fn allowed_by_policy(identity: &Identity, policy: Option<&str>) -> Vec<bool> {
 async fn check_history(history: Vec<Step>) {
     let iam = new_iam().await;
     let (name, created_ms) = ("abc".to_owned(), 1);
-    let create = Command::CreateBucket { name, created_ms };
+    let create = Command::CreateBucket {
+        name,
+        id: 1,
+        created_ms,
+        object_lock: false,
+    };
     iam.cluster_state.propose(create).await.unwrap();
     let mut children = Vec::new();
     for (name, text) in NAMES.into_iter().zip(POLICIES) {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_state::{Command, FormatLevel};
+use cluster_state::Command;
 use parking_lot::Mutex;
 use store::{
     Error, ForeignRemoval, ForeignVersion, ListItem, ListRequest, ListedVersion, Preconditions,
@@ -22,7 +22,6 @@ use types::{
 
 use crate::clients::{Client, History, key, now};
 use crate::rng::Rng;
-use crate::transport::node_id;
 use crate::world::World;
 
 pub(crate) const BUCKET: &str = "foreign";
@@ -79,7 +78,7 @@ pub(crate) struct ForeignWorkload {
 }
 
 /// Returns the versions of a key. Their times are close to those of local writes, and some are
-/// equal. The IDs are `null`, UUIDs, and those of an earlier release.
+/// equal. The IDs are `null`, UUIDs, and low sequence numbers.
 fn source_versions(history: &History, key: usize, rng: &mut Rng) -> Vec<Source> {
     let version = |number: u64| {
         let sequence = number | rng.pick(&[0, 1 << 63]);
@@ -118,17 +117,14 @@ impl ForeignWorkload {
         if !world.plan.foreign_versions {
             return None;
         }
-        let (level, services) = (FormatLevel::DATA_SERVICES, world.services(0).unwrap());
+        let services = world.services(0).unwrap();
         let cluster_state = &services.cluster_state;
-        let levels = (0..world.plan.nodes).map(|node| (node_id(node), 1..=level.0));
-        cluster_state
-            .raise_format_level(level, levels.collect())
-            .await
-            .unwrap();
         // Object lock enables versioning.
-        let create = Command::CreateBucketWithLock {
+        let create = Command::CreateBucket {
             name: BUCKET.to_owned(),
+            id: 1,
             created_ms: 1,
+            object_lock: true,
         };
         cluster_state.propose(create).await.unwrap();
         maintenance::sync_leaseholders(cluster_state, &services.store)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_state::{BucketSetting, Command, FormatLevel};
+use cluster_state::{BucketSetting, Command};
 use parking_lot::Mutex;
 use store::{ClusterClock, DeleteParams, Error, Preconditions, RetentionChange, Versioning};
 use tokio::time::sleep;
@@ -20,7 +20,6 @@ use crate::clients::{Client, History, key, now};
 use crate::mutants::Mutant;
 use crate::net::{Net, Process};
 use crate::rng::Rng;
-use crate::transport::node_id;
 use crate::world::World;
 
 const BUCKET: &str = "locked";
@@ -116,16 +115,15 @@ impl LockWorkload {
             period: RetentionPeriod::Days(1),
         };
         let default_retention = world.plan.seed.is_multiple_of(2).then_some(default);
-        let (level, name) = (FormatLevel::OBJECT_LOCK, || BUCKET.to_owned());
+        let name = || BUCKET.to_owned();
         let services = world.services(0).unwrap();
         let cluster_state = &services.cluster_state;
-        let levels = (0..world.plan.nodes).map(|node| (node_id(node), 1..=level.0));
-        let raised = cluster_state.raise_format_level(level, levels.collect());
-        raised.await.unwrap();
         for command in [
-            Command::CreateBucketWithLock {
+            Command::CreateBucket {
                 name: name(),
+                id: 2,
                 created_ms: 1,
+                object_lock: true,
             },
             Command::SetBucketSetting {
                 name: name(),

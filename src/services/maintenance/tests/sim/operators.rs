@@ -1,6 +1,7 @@
 //! The administrative workload: updating a user, creating and deleting a bucket under concurrent
 //! writes, and enabling versioning.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,10 +23,13 @@ const VERSIONED_BUCKET: &str = "keeping";
 /// The number of operations per operator.
 const OPS_PER_OPERATOR: usize = 8;
 
-pub(crate) fn create_bucket(name: &str) -> Command {
+/// Returns a command whose bucket ID is reproducible, but differs for each name and attempt.
+pub(crate) fn create_bucket(name: &str, attempt: u64) -> Command {
     Command::CreateBucket {
         name: name.to_owned(),
+        id: BuildHasherDefault::<DefaultHasher>::new().hash_one((name, attempt)),
         created_ms: 1,
+        object_lock: false,
     }
 }
 
@@ -75,8 +79,8 @@ impl Client {
             .get(TRANSIENT_BUCKET)
             .cloned()
         else {
-            self.call(self.cluster_state.propose(create_bucket(TRANSIENT_BUCKET)))
-                .await;
+            let create = create_bucket(TRANSIENT_BUCKET, self.history.tick());
+            self.call(self.cluster_state.propose(create)).await;
             return Ok(());
         };
         self.bucket = bucket.id();
@@ -138,9 +142,12 @@ impl Client {
     /// Creates a bucket and enables versioning while `stale_node` is cut off from Raft. Returns
     /// `None` unless every step is acknowledged.
     async fn enable_versioning(&self, stale_node: usize) -> Option<()> {
-        self.call(self.cluster_state.propose(create_bucket(VERSIONED_BUCKET)))
-            .await?
-            .ok()?;
+        self.call(
+            self.cluster_state
+                .propose(create_bucket(VERSIONED_BUCKET, 0)),
+        )
+        .await?
+        .ok()?;
         self.world
             .net
             .block_raft(stale_node, Duration::from_secs(6));

@@ -216,7 +216,9 @@ async fn return_old_machine(
 
 async fn create_bucket(world: &World, node: usize, name: &str) -> Result<(), String> {
     let cluster_state = world.cluster_state(node).unwrap();
-    let created = cluster_state.propose(operators::create_bucket(name)).await;
+    let created = cluster_state
+        .propose(operators::create_bucket(name, 0))
+        .await;
     created
         .map(drop)
         .map_err(|error| format!("CreateBucket through node {node} failed: {error}"))

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster_state::FormatLevel;
 use drive::{Drive, Fault, MemoryDrive, QueueEntryId};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -23,7 +22,6 @@ use types::{BucketId, RecordKind, SequenceNumber};
 use crate::clients::key;
 use crate::net::{Net, Process};
 use crate::rng::Rng;
-use crate::transport::node_id;
 use crate::world::World;
 
 const UNRELIABLE: TargetId = TargetId(1);
@@ -166,19 +164,6 @@ pub(crate) fn start(world: &World, local: Process, store: &Store) -> BoxFuture<'
         store.queue().set_consumer(id, Some(Arc::new(target)));
     }
     store.queue().run()
-}
-
-/// Raises the format level on all nodes, so that every later change has entries.
-pub(crate) async fn enable(world: &World) {
-    let level = FormatLevel::DATA_SERVICES;
-    let cluster_state = world.cluster_state(0).unwrap();
-    let levels = (0..world.plan.nodes).map(|node| (node_id(node), 1..=level.0));
-    let raised = cluster_state.raise_format_level(level, levels.collect());
-    raised.await.unwrap();
-    let has_level = |node| world.cluster_state(node).unwrap().view().format_level == level;
-    world
-        .wait_until(|| (0..world.plan.nodes).all(has_level))
-        .await;
 }
 
 /// Checks a healed cluster. After a power cut, only the drives with the first R indices of

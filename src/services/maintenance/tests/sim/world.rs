@@ -275,15 +275,12 @@ impl World {
                 .collect(),
             slot_owners: owners.filter(|_| self.plan.pools).collect(),
         };
-        for command in [bootstrap, operators::create_bucket("bucket")] {
+        for command in [bootstrap, operators::create_bucket("bucket", 0)] {
             cluster_state.propose(command).await.unwrap();
         }
         self.bucket
             .get_or_init(|| cluster_state.view().buckets["bucket"].id());
         self.wait_until(|| self.is_fully_serving()).await;
-        if self.plan.queue {
-            queue::enable(self).await;
-        }
         if self.plan.faults.raft_wipe {
             // Until all nodes are voters, wiping one node's Raft state could lose the majority.
             self.wait_until(|| {

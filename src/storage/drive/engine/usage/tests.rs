@@ -66,8 +66,8 @@ impl Fixture {
         self.crash()
     }
 
-    /// Makes flushes behave as in a build without counters, until the drive is opened again.
-    fn act_as_earlier_build(&self) {
+    /// Makes flushes skip the counters and the stamp, until the drive is opened again.
+    fn disable_counters(&self) {
         self.drive.flush();
         self.drive.shared.usage.state.lock().is_disabled = true;
     }
@@ -292,7 +292,7 @@ fn apply(mut fixture: Fixture, step: Step) -> Fixture {
         }
         Step::Restart => return fixture.restart(),
         Step::RollBack => {
-            fixture.act_as_earlier_build();
+            fixture.disable_counters();
             fixture.put_all(2..4);
             return fixture.restart();
         }
@@ -340,9 +340,9 @@ fn restart_and_crash_need_no_full_count() {
 }
 
 #[test]
-fn drive_of_earlier_build_is_counted_once_while_writes_continue() {
+fn drive_without_stamp_is_counted_once_while_writes_continue() {
     let mut fixture = Fixture::new();
-    fixture.act_as_earlier_build();
+    fixture.disable_counters();
     fixture.put_all(0..100);
     fixture = fixture.restart();
     assert_eq!(fixture.bytes(), None);

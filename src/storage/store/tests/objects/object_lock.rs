@@ -30,7 +30,6 @@ struct Conditions {
     lock: Option<ObjectLockConfig>,
     time: Option<Timestamp>,
     is_restored: bool,
-    level: FormatLevel,
 }
 
 #[derive(Clone)]
@@ -44,7 +43,6 @@ impl Cluster {
             lock: None,
             time: Some(day(10)),
             is_restored: false,
-            level: FormatLevel::NEWEST,
         })));
         let store = fixture.store(1);
         store.set_bucket_state_source(cluster.clone());
@@ -80,7 +78,7 @@ impl BucketStateSource for Cluster {
     }
 
     fn format_level(&self) -> FormatLevel {
-        self.0.lock().level
+        FormatLevel::BASELINE
     }
 
     fn predates_recovery(&self, _: BucketId) -> bool {
@@ -210,14 +208,11 @@ async fn restored_unversioned_bucket_keeps_a_locked_null_version() {
         preconditions: Preconditions::IfMatch(EtagPattern::Any),
         ..put_params(1)
     };
-    for level in [FormatLevel::NEWEST, FormatLevel::INITIAL] {
-        cluster.0.lock().level = level;
-        for params in [&put_params(1), &if_exists] {
-            assert_eq!(try_put(&store, "k", params, b"x").await.err(), LOCKED);
-        }
-        let deleted = delete_version(&store, "k", Versioning::Off, None).await;
-        assert_eq!(deleted.err(), LOCKED);
+    for params in [&put_params(1), &if_exists] {
+        assert_eq!(try_put(&store, "k", params, b"x").await.err(), LOCKED);
     }
+    let deleted = delete_version(&store, "k", Versioning::Off, None).await;
+    assert_eq!(deleted.err(), LOCKED);
     assert_eq!(get(&store, "k").await.unwrap(), b"kept");
     cluster.0.lock().time = Some(day(20));
     put(&store, "k", b"after the retention").await;

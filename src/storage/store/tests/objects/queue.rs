@@ -193,7 +193,7 @@ impl Deref for Process {
 }
 
 fn start(store: Arc<Store>, targets: &[&Arc<Target>]) -> Process {
-    store.set_bucket_state_source(ClusterAt(FormatLevel::TENANTS));
+    store.set_bucket_state_source(ClusterAt(FormatLevel::BASELINE));
     let (queue, mut task) = (store.queue(), JoinSet::new());
     queue.set_rules(targets.iter().map(|it| Arc::clone(it) as _).collect());
     for target in targets {
@@ -599,21 +599,12 @@ async fn pool_is_emptied_while_the_target_is_down() {
 #[tokio::test(start_paused = true)]
 async fn changes_are_rejected_until_the_rules_are_set() {
     let store = Fixture::new(2, 2).store(1);
-    store.set_bucket_state_source(ClusterAt(FormatLevel::DATA_SERVICES));
+    store.set_bucket_state_source(ClusterAt(FormatLevel::BASELINE));
     store.queue().require_rules();
     let result = try_put(&store, "k", &put_params(0), b"").await;
     assert_eq!(result, Err(Error::Unavailable(Cause::NotLeaseholder)));
     store.queue().set_rules(Vec::new());
     put(&store, "k", b"").await;
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_is_queued_below_the_format_level() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
-    let store = fixture.store(1);
-    store.set_bucket_state_source(ClusterAt(FormatLevel::OBJECT_LOCK));
-    put(&start(store, &[&target]), "k", b"").await;
-    assert_eq!(stored(&fixture), [0; 4]);
 }
 
 #[tokio::test(start_paused = true)]
