@@ -99,7 +99,7 @@ mod tests {
         }
         let all = NAMES_MAX as u64 + 1;
         assert_eq!(
-            (revocations.sessions_since(ann), revocations.names().count()),
+            (revocations.sessions_since(ann), revocations.names.len()),
             (all, 0)
         );
         revocations.revoke_sessions(None, all + 1);
