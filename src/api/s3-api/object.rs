@@ -720,11 +720,17 @@ pub(crate) async fn delete_many(
         cell.set_objects(RequestObjects(objects.collect()));
     }
     // The first authorized entry counts the request against the rate limit of the bucket.
-    let charged = &OnceLock::new();
+    // A rejection applies to all entries, so that a failed request deletes nothing.
+    let charged = OnceLock::new();
+    let charge = || {
+        charged
+            .get_or_init(|| req.charge_bucket(&op.bucket))
+            .clone()
+    };
     let run_entry = |entry: &s3_types::DeleteEntry| {
         let object = entry.object.clone();
         let (req, bucket) = (&req, &op.bucket);
-        async move { delete_entry(handler, req, bucket, object?, charged).await }
+        async move { delete_entry(handler, req, bucket, object?, charge).await }
     };
     let results: Vec<Result<Deleted, S3Error>> = futures_util::stream::iter(&request.entries)
         .map(run_entry)
@@ -746,13 +752,13 @@ pub(crate) async fn delete_many(
     Ok(S3Response::xml(StatusCode::OK, document))
 }
 
-/// Authorizes and deletes one entry of a `DeleteObjects` request.
+/// Authorizes and deletes one entry of a `DeleteObjects` request. `charge` applies the rate limit.
 async fn delete_entry(
     handler: &S3Handler,
     req: &S3Request,
     bucket: &BucketName,
     object: ObjectToDelete,
-    charged: &OnceLock<Result<(), S3Error>>,
+    charge: impl FnOnce() -> Result<(), S3Error>,
 ) -> Result<Deleted, S3Error> {
     let action = match object.version {
         None => Action::DeleteObject,
@@ -761,7 +767,7 @@ async fn delete_entry(
     let version = VersionTarget::new(bucket, &object.key, object.version);
     req.ctx.yield_if_busy().await;
     req.authorize(handler, action, version).await?;
-    charged.get_or_init(|| req.charge_bucket(bucket)).clone()?;
+    charge()?;
     let object_ref = ObjectRef::new(req.bucket(bucket)?.id(), &object.key);
     let conditions = object
         .if_match

@@ -1,5 +1,5 @@
-//! Executes administrative operations on the deployment, for the admin API and for operator
-//! commands.
+//! Administers a running deployment: the admin routes that need the node ([`admin_backend`]),
+//! operator commands ([`operator`]), and rolling updates ([`update`]).
 //!
 //! # Invariants
 //!

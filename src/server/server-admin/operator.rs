@@ -112,6 +112,7 @@ fn decode_response(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
 /// Accepts connections from operator commands.
 pub struct NodeAdminServer {
     tls: Arc<ServerConfig>,
+    /// Empty during startup: the S3 port listens for peers before the node exists.
     handler: OnceLock<Arc<RequestHandler>>,
 }
 

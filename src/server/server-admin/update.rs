@@ -1,6 +1,6 @@
 //! Executes rolling updates, rollbacks, rolling restarts and node drains (decision 0050).
 //!
-//! The `rollout` crate makes the decisions. This crate supplies its input and performs its tasks:
+//! The `rollout` crate makes the decisions. This module supplies its input and performs its tasks:
 //!
 //! | Module | Runs on | Purpose |
 //! |---|---|---|
@@ -14,12 +14,6 @@
 //! - A node executes a received binary only after verifying it with its own trusted keys.
 //! - The installed binary is replaced only after the new one has passed its probe on this node.
 //! - Returning to the previous binary needs no peer, and no code of the new binary.
-//!
-//! # Examples
-//!
-//! ```
-//! assert_eq!(server_admin::update::build_info().version, release::VERSION);
-//! ```
 
 mod agent;
 mod binaries;

@@ -1,5 +1,5 @@
-//! The server's interface to the operating system: host metrics, resource limits, signals and
-//! memory.
+//! The server's interface to the operating system: host metrics, resource limits, signals, memory
+//! and certificate files.
 //!
 //! # Invariants
 //!

@@ -15,6 +15,7 @@ mod acceptor_storage;
 mod admitted_drives;
 mod bootstrapper;
 mod ca_sync;
+mod context;
 mod data_loss;
 mod expansion;
 mod forwarding;
@@ -35,6 +36,7 @@ mod services;
 mod single_node;
 mod startup;
 
+pub use context::StartupContext;
 pub use expansion::drives_known_to_all;
 pub use handle::{ClusterHandle, ServingStatus};
 pub use peer_acceptor::{PeerAcceptor, audit_joins};

@@ -13,7 +13,6 @@ use proto::admin::KeyConfigRequest;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use server_config::Config;
 use server_host::certs::trust::client_config;
-use store::Store;
 use tokio::task::JoinSet;
 use types::{DeploymentId, NodeId};
 
@@ -44,19 +43,18 @@ pub fn open_keyring<'a>(
 
 /// Spawns the key source health check, the re-wrap worker and job notifications.
 pub fn spawn_key_tasks(
-    (config, keyring): (&Config, &Arc<Keyring>),
-    (cluster_state, store, admin_client): (
-        &Arc<ClusterState>,
-        &Arc<Store>,
-        Option<NodeAdminClient>,
-    ),
+    config: &Config,
+    started: &StartedNode,
+    keyring: &Arc<Keyring>,
     rate_limits: &MaintenanceConfigWatch,
     tasks: &mut JoinSet<()>,
 ) {
+    let cluster_state = &started.cluster_state;
+    let admin_client = started.cluster_handle.as_ref().map(NodeAdminClient::new);
     tasks.spawn(Arc::clone(keyring).run_maintenance());
     let rewrapper = Rewrapper {
         cluster_state: Arc::clone(cluster_state),
-        store: Arc::clone(store),
+        store: Arc::clone(&started.store),
         keyring: Arc::clone(keyring),
         fetch_key_setup: Box::new(move |node| {
             let (admin_client, node) = (admin_client.clone(), NodeId::new(node));

@@ -1,7 +1,9 @@
-//! The running node: its S3 service, settings reload, and background tasks such as rebuild
-//! tracking, rebalancing, bucket usage, key jobs and CA rotation.
+//! A node, from opening its drives to serving requests.
 //!
-//! Start reading at [`local_node::LocalNode`].
+//! - [`drives`] discovers, formats and reattaches the drives.
+//! - [`cluster`] bootstraps or joins the deployment, and opens the cluster state and the store.
+//! - [`local_node::LocalNode`] is the running node. The other modules are its S3 service, settings
+//!   reload and background tasks.
 //!
 //! # Invariants
 //!

@@ -19,15 +19,9 @@ pub struct ClusterConditions {
 }
 
 impl ClusterConditions {
-    /// Creates the context, and starts publishing `load` through gossip.
+    /// Creates the context.
     pub fn new(started: &StartedNode, load: &Arc<ClientLoad>) -> Arc<Self> {
         let cluster_handle = started.cluster_handle.as_ref();
-        if let Some(cluster_handle) = cluster_handle {
-            cluster_handle
-                .publisher
-                .load
-                .get_or_init(|| Arc::clone(load));
-        }
         Arc::new(Self {
             admin_client: cluster_handle.map(NodeAdminClient::new),
             time: Arc::clone(started.cluster_state.time()),

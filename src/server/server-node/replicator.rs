@@ -1,36 +1,38 @@
 //! Connects outgoing bucket replication to the node's keys, trust store and peers.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use cluster_state::ClusterState;
 use kms::Keyring;
 use proto::admin::ReplicationReportRequest;
 use replication::{Replicator, ReplicatorConfig};
 use s3_api::ReplicationDecryptor;
-use store::Store;
 
+use crate::cluster::{StartedNode, StartupContext};
 use crate::node_admin_client::NodeAdminClient;
-use crate::streaming::EventSources;
 
-/// Creates the replicator of this node. It trusts the system's CAs and those in `ca_paths`.
+/// Creates the replicator of this node. It trusts the system's CAs and the configured ones.
 pub fn new_replicator(
-    (cluster_state, store, keyring): (&Arc<ClusterState>, &Arc<Store>, &Arc<Keyring>),
-    admin_client: Option<NodeAdminClient>,
-    sources: &EventSources,
-    (listening, serves_tls): (&[SocketAddr], bool),
-    ca_paths: &[PathBuf],
+    context: &StartupContext<'_>,
+    started: &StartedNode,
+    keyring: &Arc<Keyring>,
 ) -> Arc<Replicator> {
+    let StartedNode {
+        store,
+        cluster_state,
+        sources,
+        ..
+    } = started;
+    let admin_client = started.cluster_handle.as_ref().map(NodeAdminClient::new);
     Replicator::new(ReplicatorConfig {
         store: Arc::clone(store),
         cluster_state: Arc::clone(cluster_state),
         decryptor: Box::new(ReplicationDecryptor::new(store, cluster_state, keyring)),
-        tls: server_host::certs::trust::client_config(ca_paths),
+        tls: server_host::certs::trust::client_config(&context.config.webhooks.ca_paths),
         node: sources.node_info.node.clone(),
         admission: Arc::clone(&sources.admission),
-        local_address: listening.first().copied().map(to_connectable),
-        serves_tls,
+        local_address: context.listening.first().copied().map(to_connectable),
+        serves_tls: context.certificates.is_some(),
         fetch_peer_reports: Box::new(move |bucket| {
             let client = admin_client.clone();
             Box::pin(async move {

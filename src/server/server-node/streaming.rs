@@ -13,17 +13,21 @@ use admin_types::diagnostics::LogEntry;
 use admission::AdmissionControl;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream;
+use futures_util::stream::{BoxStream, StreamExt};
 use notify::Notifier;
 use parking_lot::Mutex as SyncMutex;
 use proto::Convert;
 use proto::admin::PollEventsRequest;
 use serde::Serialize;
+use server_config::Config;
+use server_host::certs::trust::client_config;
 use server_telemetry::broadcast::{BroadcastItem, Subscription};
 use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::node_context::NodeContext;
 use server_telemetry::request_log::RequestSinks;
 use server_telemetry::storage_trace::{TraceChannel, TraceEvent};
+use store::Store;
 use tokio::sync::{Mutex, mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 use types::NodeId;
@@ -56,14 +60,15 @@ pub struct EventSources {
     /// Charges buffered events to their listeners.
     pub admission: Arc<AdmissionControl>,
     pub(crate) log_buffer: Arc<LogBuffer>,
-    /// Drive traces and heal traces, in that order.
-    traces: [TraceChannel; 2],
+    /// Drive traces and heal traces, in that order. They are separate so that frequent drive events
+    /// cannot displace heal events.
+    pub(crate) traces: [TraceChannel; 2],
     /// The feeds that peers are polling, by the IDs that they chose.
-    remote_feeds: SyncMutex<BTreeMap<u64, RemoteFeed>>,
+    pub(crate) remote_feeds: SyncMutex<BTreeMap<u64, RemoteFeed>>,
 }
 
 /// A feed that a peer polls.
-struct RemoteFeed {
+pub(crate) struct RemoteFeed {
     feed: Arc<Mutex<Feed>>,
     last_poll: Instant,
 }
@@ -97,24 +102,15 @@ fn event_stream<T: Clone + Send + 'static>(
 }
 
 impl EventSources {
-    /// Combines the sources. `traces` are the channels of drive and heal events, in that order.
-    pub fn new(
-        node_info: NodeContext,
-        sinks: Arc<RequestSinks>,
-        notifier: Arc<Notifier>,
-        admission: Arc<AdmissionControl>,
-        log_buffer: Arc<LogBuffer>,
-        traces: [TraceChannel; 2],
-    ) -> Arc<Self> {
-        Arc::new(Self {
-            node_info,
-            sinks,
-            notifier,
-            admission,
-            log_buffer,
-            traces,
-            remote_feeds: SyncMutex::default(),
-        })
+    /// Applies the settings of the audit, log and notification targets.
+    pub fn configure(&self, store: &Arc<Store>, config: &Config) {
+        if let Err(error) = self.sinks.audit.reconfigure(&config.webhooks) {
+            tracing::error!(%error, "failed to configure a webhook");
+        }
+        let ca_paths = config.webhooks.ca_paths.clone();
+        let tls = move || client_config(&ca_paths);
+        self.notifier
+            .configure(store, config.region.as_deref(), &config.notify_targets, tls);
     }
 
     fn feed(&self, filter: &StreamRequest) -> Feed {

@@ -1,4 +1,5 @@
-//! Logs, traces, audit records, metrics and health probes.
+//! Logs, traces, audit records, metrics and health probes. [`delivery`] queues records for
+//! webhooks and files.
 //!
 //! # Invariants
 //!

@@ -1,7 +1,7 @@
 //! Trace events for drive operations and healing.
 
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use admin_api::TraceKind;
@@ -11,7 +11,7 @@ use cluster_state::{ClusterState, State};
 use drive::{DriveFuture, ShardRead, ShardReader};
 use s3_types::iso8601;
 use server_host::clock_ms;
-use store::{HealEvent, Store};
+use store::{HealEvent, HealObserver};
 use types::Timestamp;
 
 use crate::broadcast::Broadcaster;
@@ -88,30 +88,14 @@ impl TraceEvent {
     }
 }
 
-/// Installs tracing on the local drives and on healing, and returns their channels in that order.
-/// They are separate so that frequent drive events cannot displace heal events.
-pub fn install<'a>(
-    local_drives: impl Iterator<Item = (&'a Path, &'a OnceLock<DriveTracer>)>,
-    store: &Store,
-    cluster_state: &Arc<ClusterState>,
-) -> [TraceChannel; 2] {
-    let (drives, heals): (TraceChannel, TraceChannel) = (Broadcaster::new(), Broadcaster::new());
-    for (path, tracer) in local_drives {
-        tracer.get_or_init(|| DriveTracer {
-            events: Arc::clone(&drives),
-            drive: path.display().to_string(),
-        });
-    }
-    let (events, cluster_state) = (Arc::clone(&heals), Arc::clone(cluster_state));
-    store.counters().set_heal_observer(move |visit| {
+/// Returns the observer that publishes a store's heal attempts to `events`.
+pub fn heal_observer(events: TraceChannel, cluster_state: Arc<ClusterState>) -> HealObserver {
+    Box::new(move |visit| {
         if events.has_subscribers() {
-            events.publish(Arc::new(TraceEvent::from_heal(
-                visit,
-                &cluster_state.view(),
-            )));
+            let event = TraceEvent::from_heal(visit, &cluster_state.view());
+            events.publish(Arc::new(event));
         }
-    });
-    [drives, heals]
+    })
 }
 
 /// Traces the requests to one drive.
@@ -122,6 +106,14 @@ pub struct DriveTracer {
 }
 
 impl DriveTracer {
+    /// Creates the tracer of the drive at `path`.
+    pub fn new(events: &TraceChannel, path: &Path) -> Self {
+        Self {
+            events: Arc::clone(events),
+            drive: path.display().to_string(),
+        }
+    }
+
     /// Returns whether there are subscribers.
     pub fn is_enabled(&self) -> bool {
         self.events.has_subscribers()

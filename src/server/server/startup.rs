@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,15 +9,11 @@ use admin_api::{
     IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StreamRequest, StsHandler,
 };
 use cluster_state::{ClusterState, Credential};
-use drive::AUDIT_QUEUES;
 use futures_util::future::join_all;
 use kms::Keyring;
-use maintenance::{LifecycleScanner, Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
+use maintenance::{LifecycleScanner, Maintenance, MaintenanceConfigWatch};
 use membership::NodeDriveStatus;
-use notify::Notifier;
-use replication::{ReplicationRules, Version};
 use s3_api::Quotas;
-use s3_types::Domains;
 use server_admin::admin_backend::ClusterAdmin;
 use server_admin::operator::NodeAdminServer;
 use server_admin::update::{Process, Updater};
@@ -35,7 +30,7 @@ use server_http::tls::Certificates;
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::cluster::initial_buckets::create_initial_buckets;
 use server_node::cluster::{
-    ClusterError, ClusterHandle, PeerAcceptor, StartedNode, start_single_node,
+    ClusterError, ClusterHandle, PeerAcceptor, StartedNode, StartupContext, start_single_node,
 };
 use server_node::drives::discovery::{
     INSPECT_TIMEOUT, Topology, flush_bootstrap_files, maintain_bootstrap_files, record_pools,
@@ -53,21 +48,15 @@ use server_node::node_admin_client::NodeAdminClient;
 use server_node::reloadable::{Reloadable, effective_config};
 use server_node::replicator::new_replicator;
 use server_node::s3_service::{S3Service, default_request_slots, s3_handler_config};
-use server_node::streaming::EventSources;
 use server_node::{
     bucket_usage, ca_rotation, fault_tolerance, rebalance, rebuild, root_credential, status_log,
 };
-use server_telemetry::broadcast::Broadcaster;
-use server_telemetry::delivery::DiskQueue;
 use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::log_writer::write_with_timeout;
-use server_telemetry::node_context::NodeContext;
-use server_telemetry::request_log::audit::Audit;
-use server_telemetry::request_log::{AuthFailures, RequestLogger, RequestSinks};
+use server_telemetry::logging;
+use server_telemetry::request_log::{AuthFailures, RequestLogger};
 use server_telemetry::router::Router;
 use server_telemetry::startup_gate::StartupGate;
-use server_telemetry::{logging, storage_trace};
-use store::{QueueRules, Store};
 use tokio::runtime::Runtime;
 use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -174,10 +163,8 @@ impl<S: Service> Ports<S> {
         let acceptor = peer_acceptor(config, interfaces, &auth_failures).await?;
         let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
         let handlers = alpn_handlers(acceptor.clone(), &admin_server, certificates.as_deref());
-        let (metrics, startup_gate) = (
-            Arc::new(Metrics::new()),
-            StartupGate::new(process.is_restarted()),
-        );
+        let metrics = Arc::new(Metrics::new());
+        let startup_gate = StartupGate::new(process.is_restarted());
         let server = HttpServer::new(
             startup_gate.clone(),
             tls,
@@ -221,51 +208,60 @@ async fn run(
 
     // Start listening now: peers must be able to connect during startup.
     let mut ports = Ports::open(&config, process, &interfaces).await?;
-    let (metrics, listening, auth_failures) = (ports.metrics, ports.listening, ports.auth_failures);
-    let (mut started, keyring, notifier) = tokio::select! {
-        started = start_node(&config, ports.acceptor.as_ref(), &listening, control) => started?,
+    let context = StartupContext {
+        config: &config,
+        control,
+        listening: &ports.listening,
+        certificates: ports.certificates.as_ref(),
+        metrics: &ports.metrics,
+        auth_failures: &ports.auth_failures,
+        log_buffer: &log_buffer,
+    };
+    let (mut started, keyring) = tokio::select! {
+        started = start_node(&context, ports.acceptor.as_ref()) => started?,
         () = stop.next() => return Ok(()),
     };
 
-    // Apply the stored settings before maintenance starts, as they may extend the upload expiry.
-    let rate =
-        effective_config(&config, &started.cluster_state.view().settings.current).maintenance;
-    let (rate_tx, rate_rx) = watch::channel(rate);
-    let rate: MaintenanceConfigWatch = rate_rx.into();
-    let counters = (&*metrics, auth_failures);
-    let sources = event_sources(&config, &started, notifier, log_buffer, counters)?;
-    let telemetry = (&*metrics, &sources.sinks);
-    let mut background =
-        BackgroundTasks::start(&config, &rate, telemetry, &mut started, keyring, control);
+    // Apply the stored settings before background work starts. They may extend the upload expiry,
+    // or have gained a notification target while this node was waiting for its peers.
+    let current = effective_config(&config, &started.cluster_state.view().settings.current);
+    started.sources.configure(&started.store, &current);
+    let (rate_tx, rate_rx) = watch::channel(current.maintenance);
+    let mut background = BackgroundTasks::start(&context, &rate_rx.into(), &mut started, keyring);
     let (drain, draining) = watch::channel(false);
-    let (events, port) = ((draining, sources), (listening, ports.certificates.clone()));
-    let node = build_node(&config, &started, &mut background, events, port, control);
+    let node = build_node(&context, &started, &mut background, draining);
+
     let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
     let updater = Updater::spawn(&config, &node, process);
     ports
         .admin_server
         .open(Arc::clone(&node), Arc::clone(&updater), host);
-    server_node::metrics_sampler::spawn(&node, &metrics);
-    let (service, reloadable) =
-        build_service(&config, &started, &node, &updater, &metrics, rate_tx);
+    server_node::metrics_sampler::spawn(&node, &ports.metrics);
+    let backend = ClusterAdmin::new(&config, &node, &updater, started.cluster_handle.as_ref());
+    let api = ApiBuilder {
+        node: Arc::clone(&node),
+        backend: Arc::new(backend),
+        metrics: Arc::clone(&ports.metrics),
+        default_slots: default_request_slots(memory_max()),
+    };
+    let reloadable = Reloadable::new(config.clone(), &node.cluster_state, move |config| {
+        rate_tx.send_replace(config.maintenance);
+        apply_settings(&api.node, config);
+        api.build(config)
+    });
+    let sinks = Arc::clone(&node.sources.sinks);
+    let service = RequestLogger::new(config.trust.proxies.clone(), Arc::clone(&reloadable), sinks);
     tokio::spawn(reloadable.watch_settings());
     spawn_reporters(&node, ports.acceptor, started.previous_root.take());
-    let service = ports.console.open(&config, &node, metrics, service);
+    let service = ports.console.open(&config, &node, ports.metrics, service);
     ports.startup_gate.open(service);
-    let transport = client_transport(ports.certificates.as_deref());
     let generated_root = started.generated_root.take();
     let console = ports.console.addresses;
-    announce(
-        &config,
-        transport,
-        &node,
-        generated_root,
-        interfaces,
-        console,
-    )?;
+    announce(&config, &node, generated_root, interfaces, console)?;
     if let Some(certificates) = ports.certificates {
         tokio::spawn(certificates.run_reload_loop(hangups));
     }
+
     let leave = async {
         if !control.should_restart() {
             process.announce_stop();
@@ -371,13 +367,12 @@ fn tls_acceptor(
 }
 
 fn build_node(
-    config: &Config,
+    context: &StartupContext<'_>,
     started: &StartedNode,
     background: &mut BackgroundTasks,
-    (draining, sources): (watch::Receiver<bool>, Arc<EventSources>),
-    (listening, certificates): (Vec<SocketAddr>, Option<Arc<Certificates>>),
-    control: &Arc<ServiceControl>,
+    draining: watch::Receiver<bool>,
 ) -> Arc<LocalNode> {
+    let config = context.config;
     let iam = iam::Iam::new(
         Arc::clone(&started.cluster_state),
         config.trust.staleness_max,
@@ -389,13 +384,7 @@ fn build_node(
         tokio::spawn(async move { iam.run_pause_detector().await });
     }
     let admin_client = started.cluster_handle.as_ref().map(NodeAdminClient::new);
-    let replicator = new_replicator(
-        (&started.cluster_state, &started.store, &background.keyring),
-        admin_client.clone(),
-        &sources,
-        (&listening, certificates.is_some()),
-        &config.webhooks.ca_paths,
-    );
+    let replicator = new_replicator(context, started, &background.keyring);
     background.tasks.spawn(Arc::clone(&replicator).run());
     let usage = background.usage.clone();
     let quotas = Quotas::new(Box::new(move |bucket| usage.borrow().bytes(bucket)));
@@ -404,8 +393,8 @@ fn build_node(
         iam,
         replicator,
         draining,
-        listening,
-        certificates,
+        listening: context.listening.to_vec(),
+        certificates: context.certificates.cloned(),
         topology: Arc::clone(&started.topology),
         store: Arc::clone(&started.store),
         cluster_state: Arc::clone(&started.cluster_state),
@@ -414,12 +403,12 @@ fn build_node(
         keyring: Arc::clone(&background.keyring),
         encrypts_by_default: config.keys.default_encryption.is_some(),
         usage: background.usage.clone(),
-        control: Arc::clone(control),
+        control: Arc::clone(context.control),
         configured_root: configured_root(config),
         profiler: Profiler::default(),
         samples: Default::default(),
         heal_jobs: HealJobs::new(&started.cluster_state, &started.store),
-        sources,
+        sources: Arc::clone(&started.sources),
         admin_client,
     });
     if let Some(cluster_handle) = &started.cluster_handle {
@@ -430,52 +419,6 @@ fn build_node(
     }
     server_node::rate_limits::spawn(&node);
     node
-}
-
-/// Returns this node's `host:port`.
-fn node_address(config: &Config, started: &StartedNode, listening: &[SocketAddr]) -> String {
-    let node_config = started
-        .cluster_handle
-        .as_ref()
-        .map(|cluster_handle| &cluster_handle.publisher.node_config);
-    let nodes = node_config.map_or(&config.nodes, |node_config| &node_config.config.nodes);
-    let configured = nodes
-        .get(&started.topology.node_id)
-        .map(ToString::to_string);
-    let listen_address = || listening.first().map(ToString::to_string);
-    configured.or_else(listen_address).unwrap_or_default()
-}
-
-/// Sets up the sources of logs, traces and audit records.
-fn event_sources(
-    config: &Config,
-    started: &StartedNode,
-    notifier: Arc<Notifier>,
-    log_buffer: Arc<LogBuffer>,
-    (metrics, auth_failures): (&Metrics, Arc<AuthFailures>),
-) -> io::Result<Arc<EventSources>> {
-    let node_info = NodeContext {
-        deployment: started.cluster_state.view().deployment.clone(),
-        node: notifier.address().to_owned(),
-        domains: Domains::new(config.domains.iter().map(String::as_str)),
-    };
-    let queue = audit_queue(config, started);
-    let sinks = Arc::new(RequestSinks {
-        trace: Broadcaster::new(),
-        auth_failures,
-        audit: Audit::new(node_info.clone(), &config.webhooks, queue, &log_buffer)?,
-    });
-    let drives = started.topology.local_handles();
-    let drives = drives.map(|handle| (handle.path(), &handle.tracer));
-    let traces = storage_trace::install(drives, &started.store, &started.cluster_state);
-    Ok(EventSources::new(
-        node_info,
-        sinks,
-        notifier,
-        Arc::clone(&metrics.admission),
-        log_buffer,
-        traces,
-    ))
 }
 
 async fn leave_cluster(cluster_handle: Option<&ClusterHandle>, node: &LocalNode, config: &Config) {
@@ -509,99 +452,50 @@ async fn peer_acceptor(
 }
 
 async fn start_node(
-    config: &Config,
+    context: &StartupContext<'_>,
     acceptor: Option<&Arc<PeerAcceptor>>,
-    listening: &[SocketAddr],
-    control: &Arc<ServiceControl>,
-) -> Result<(StartedNode, Arc<Keyring>, Arc<Notifier>), Error> {
+) -> Result<(StartedNode, Arc<Keyring>), Error> {
     let started = match acceptor {
-        Some(acceptor) => server_node::cluster::start_node(config, acceptor, control).await?,
-        None => start_single_node(config, control).await?,
+        Some(acceptor) => server_node::cluster::start_node(context, acceptor).await?,
+        None => start_single_node(context).await?,
     };
-    let notifier = start_notifier(config, &started, listening);
-    let rules = queue_rules(config, &started, &notifier);
-    started.store.queue().set_rules(rules);
     store_format_level(&started).await;
-    let keyring = open_keyring(config, &started).await;
+    let keyring = open_keyring(context.config, &started).await;
     create_initial_buckets(&started).await;
-    Ok((started, keyring, notifier))
-}
-
-/// Returns the rules that select the entries of the durable queue.
-fn queue_rules(
-    config: &Config,
-    started: &StartedNode,
-    notifier: &Arc<Notifier>,
-) -> Vec<Arc<dyn QueueRules>> {
-    let replication = ReplicationRules::new(&started.cluster_state, config.replication_queue_limit);
-    vec![Arc::<Notifier>::clone(notifier), Arc::new(replication)]
-}
-
-/// Creates the notifier with its targets, so that their limits apply to the first write.
-fn start_notifier(
-    config: &Config,
-    started: &StartedNode,
-    listening: &[SocketAddr],
-) -> Arc<Notifier> {
-    let scheme = if config.tls == Tls::Plain {
-        "http"
-    } else {
-        "https"
-    };
-    let endpoint = format!("{scheme}://{}", node_address(config, started, listening));
-    let notifier = Notifier::new(&started.cluster_state, endpoint);
-    let config = effective_config(config, &started.cluster_state.view().settings.current);
-    configure_notifier(&notifier, &started.store, &config);
-    notifier
-}
-
-fn configure_notifier(notifier: &Arc<Notifier>, store: &Arc<Store>, config: &Config) {
-    let ca_paths = config.webhooks.ca_paths.clone();
-    notifier.configure(
-        store,
-        config.region.as_deref(),
-        &config.notify_targets[..],
-        move || client_config(&ca_paths),
-    );
+    Ok((started, keyring))
 }
 
 /// Marks new drives with the cluster's format level. The drive probes retry any that fail or hang.
 async fn store_format_level(started: &StartedNode) {
     let level = started.cluster_state.view().format_level;
-    let drives = started.topology.local_handles().filter_map(|it| it.local());
+    let drives = started
+        .topology
+        .local_handles()
+        .filter_map(|handle| handle.local());
     let writes = drives.map(|drive| drive.raise_format_level(level));
     let _ = timeout(INSPECT_TIMEOUT, join_all(writes)).await;
 }
 
 type ApiStack = Cors<AdminRouter<Router<LocalNode, S3Service>>>;
 
-/// Builds the HTTP service: admin API, health probes, metrics and S3. Also returns the handle that
-/// rebuilds it when settings change.
-fn build_service(
-    config: &Config,
-    started: &StartedNode,
-    node: &Arc<LocalNode>,
-    updater: &Arc<Updater>,
-    metrics: &Arc<Metrics>,
-    rate: watch::Sender<MaintenanceConfig>,
-) -> (
-    RequestLogger<Arc<Reloadable<ApiStack>>>,
-    Arc<Reloadable<ApiStack>>,
-) {
-    let backend = ClusterAdmin::new(config, node, updater, started.cluster_handle.as_ref());
-    let backend = Arc::new(backend);
-    let slots = default_request_slots(memory_max());
-    let sinks = Arc::clone(&node.sources.sinks);
-    let (node, metrics) = (Arc::clone(node), Arc::clone(metrics));
-    let reloadable = Reloadable::new(config.clone(), &started.cluster_state, move |config| {
-        rate.send_replace(config.maintenance);
-        apply_settings(&node, config);
+/// Builds the HTTP service whenever the settings change: admin API, health probes, metrics and S3.
+struct ApiBuilder {
+    node: Arc<LocalNode>,
+    backend: Arc<ClusterAdmin>,
+    metrics: Arc<Metrics>,
+    /// The number of concurrent S3 requests, unless a setting limits them.
+    default_slots: usize,
+}
+
+impl ApiBuilder {
+    fn build(&self, config: &Config) -> ApiStack {
+        let node = &self.node;
         let mut tasks = JoinSet::new();
         let ldap = start_ldap(&config.identity, &node.cluster_state, &mut tasks);
         let admin = admin_api::AdminHandler {
             iam: Arc::clone(&node.iam),
             cluster_state: Arc::clone(&node.cluster_state),
-            deployment: Arc::<ClusterAdmin>::clone(&backend),
+            deployment: Arc::<ClusterAdmin>::clone(&self.backend),
             keyring: Arc::clone(&node.keyring),
             replicator: Arc::clone(&node.replicator),
             notifier: Arc::clone(&node.sources.notifier),
@@ -613,32 +507,26 @@ fn build_service(
             config.limits.session_duration,
             identity_providers(&config.identity, ldap),
         );
-        let events = Arc::clone(&backend);
+        let events = Arc::clone(&self.backend);
         let s3 = S3Service::new(
             s3_api::S3HandlerConfig {
                 subscribe: Box::new(move |filter| events.subscribe(&StreamRequest::Listen(filter))),
-                ..s3_handler_config(&node, config)
+                ..s3_handler_config(node, config)
             },
-            Arc::clone(&metrics),
-            slots,
+            Arc::clone(&self.metrics),
+            self.default_slots,
             &config.limits,
             node.control.frozen(),
         );
-        let bucket_rules = bucket_cors_rules(config, &node.cluster_state);
-        let (node, metrics) = (Arc::clone(&node), Arc::clone(&metrics));
-        let preflights = metrics.preflights.clone();
-        let service = Router::new(node, metrics, config.metrics, s3);
-        let inner = AdminRouter::new(admin, sts, service, tasks);
-        let origins = config.cors_origins.clone();
+        let metrics = Arc::clone(&self.metrics);
+        let router = Router::new(Arc::clone(node), metrics, config.metrics, s3);
         Cors {
-            origins,
-            bucket_rules,
-            preflights,
-            inner,
+            origins: config.cors_origins.clone(),
+            bucket_rules: bucket_cors_rules(config, &node.cluster_state),
+            preflights: self.metrics.preflights.clone(),
+            inner: AdminRouter::new(admin, sts, router, tasks),
         }
-    });
-    let observed = RequestLogger::new(config.trust.proxies.clone(), Arc::clone(&reloadable), sinks);
-    (observed, reloadable)
+    }
 }
 
 /// Passes changed settings to the components that are not rebuilt.
@@ -647,14 +535,16 @@ fn apply_settings(node: &LocalNode, config: &Config) {
     node.iam.set_root_disabled(config.trust.root_disabled);
     node.iam.set_guardrails(config.trust.guardrails);
     for pool in &config.pools {
-        if let Some(set) = node.topology.sets.iter().find(|it| it.pattern == pool.args) {
+        if let Some(set) = node
+            .topology
+            .sets
+            .iter()
+            .find(|set| set.pattern == pool.args)
+        {
             node.store.set_classes(set.id.0, pool.classes);
         }
     }
-    if let Err(error) = node.sources.sinks.audit.reconfigure(&config.webhooks) {
-        tracing::error!(%error, "failed to configure a webhook");
-    }
-    configure_notifier(&node.sources.notifier, &node.store, config);
+    node.sources.configure(&node.store, config);
 }
 
 /// Creates the LDAP client, if configured, and spawns its user refresh on `tasks`.
@@ -711,12 +601,10 @@ impl BackgroundTasks {
     /// Starts healing, scrubbing, rebuild tracking, drive monitoring and the other background
     /// tasks.
     fn start(
-        config: &Config,
+        context: &StartupContext<'_>,
         rate_limits: &MaintenanceConfigWatch,
-        telemetry: (&Metrics, &Arc<RequestSinks>),
         started: &mut StartedNode,
         keyring: Arc<Keyring>,
-        control: &Arc<ServiceControl>,
     ) -> Self {
         let follower = started.follower.take();
         let StartedNode {
@@ -727,8 +615,17 @@ impl BackgroundTasks {
             ..
         } = &*started;
         let admin_client = cluster_handle.as_ref().map(NodeAdminClient::new);
-        let mut tasks = spawn_drive_monitors(started, control);
-        let maintenance = start_maintenance(config, rate_limits, telemetry, started, &mut tasks);
+        let mut tasks = spawn_drive_monitors(started, context.control);
+        let conditions = ClusterConditions::new(started, &context.metrics.demand);
+        let scanner = LifecycleScanner::new(
+            Arc::clone(cluster_state),
+            Arc::clone(store),
+            Arc::<ClusterConditions>::clone(&conditions),
+        );
+        tasks.spawn(store.queue().run());
+        tasks.spawn(scanner.run());
+        let maintenance =
+            Maintenance::start_with_environment(Arc::clone(store), rate_limits.clone(), conditions);
         tokio::spawn(rebuild::run(
             Arc::clone(topology),
             Arc::clone(cluster_state),
@@ -738,41 +635,35 @@ impl BackgroundTasks {
             maintenance.up_to_date_drives(),
         ));
         if let Some(follower) = follower {
-            let (cluster_state, store) = (Arc::clone(cluster_state), Arc::clone(store));
-            tasks.spawn(follower.run(cluster_state, store, watch::Sender::new(0)));
+            let applied = watch::Sender::new(0);
+            tasks.spawn(follower.run(Arc::clone(cluster_state), Arc::clone(store), applied));
         }
         let drives = drive_status_source(topology, cluster_handle.as_ref());
-        let (topology, cluster_state, store) = (
-            Arc::clone(topology),
-            Arc::clone(cluster_state),
-            Arc::clone(store),
-        );
-        let usage = spawn_usage_tasks(started, admin_client.clone(), &mut tasks);
-        let components = (&cluster_state, &store, admin_client);
-        spawn_key_tasks((config, &keyring), components, rate_limits, &mut tasks);
+        let usage = spawn_usage_tasks(started, admin_client, &mut tasks);
+        spawn_key_tasks(context.config, started, &keyring, rate_limits, &mut tasks);
         let used = keyring.watch_used_keys();
         tasks.spawn(maintain_bootstrap_files(
-            Arc::clone(&topology),
-            Arc::clone(&cluster_state),
+            Arc::clone(topology),
+            Arc::clone(cluster_state),
             used,
         ));
         tasks.spawn(record_pools(
-            Arc::clone(&topology),
-            Arc::clone(&cluster_state),
+            Arc::clone(topology),
+            Arc::clone(cluster_state),
         ));
         tasks.spawn(maintenance::cancel_stale_deletions(Arc::clone(
-            &cluster_state,
+            cluster_state,
         )));
         let stats = Arc::clone(maintenance.stats());
         tasks.spawn(maintenance::renew_leases(
-            Arc::clone(&cluster_state),
-            Arc::clone(&store),
+            Arc::clone(cluster_state),
+            Arc::clone(store),
             stats,
         ));
         tasks.spawn(rebalance::run(
-            topology,
-            cluster_state,
-            store,
+            Arc::clone(topology),
+            Arc::clone(cluster_state),
+            Arc::clone(store),
             Box::new(drives),
             usage.clone(),
         ));
@@ -791,32 +682,6 @@ impl BackgroundTasks {
         flush_bootstrap_files(&started.topology, &started.cluster_state, used).await;
         self.maintenance.stop().await;
     }
-}
-
-/// Starts healing, scrubbing and upload expiry, and spawns the durable queue and the lifecycle
-/// scanner on `tasks`.
-fn start_maintenance(
-    config: &Config,
-    rate_limits: &MaintenanceConfigWatch,
-    (metrics, sinks): (&Metrics, &Arc<RequestSinks>),
-    started: &StartedNode,
-    tasks: &mut JoinSet<()>,
-) -> Maintenance {
-    let conditions = ClusterConditions::new(started, &metrics.demand);
-    let sinks = Arc::clone(sinks);
-    let scanner = LifecycleScanner::new(
-        Arc::clone(&started.cluster_state),
-        Arc::clone(&started.store),
-        Arc::<ClusterConditions>::clone(&conditions),
-        config.lifecycle_day,
-        Box::new(move |bucket, change| sinks.audit.record_expiry(bucket, change)),
-        |bucket, key, header, metadata, is_queued| {
-            Version::new(bucket, key, header, metadata).is_unreplicated(is_queued)
-        },
-    );
-    tasks.spawn(started.store.queue().run());
-    tasks.spawn(scanner.run());
-    Maintenance::start_with_environment(Arc::clone(&started.store), rate_limits.clone(), conditions)
 }
 
 /// Starts the tasks that reattach drives, and restart a read-only node once it has enough of them.
@@ -867,9 +732,9 @@ async fn close(started: StartedNode) {
     if let Some(cluster_handle) = started.cluster_handle {
         cluster_handle.shutdown().await;
     }
-    let (cluster_state, topology) = (&started.cluster_state, &started.topology);
+    let topology = &started.topology;
     let drives = async {
-        cluster_state.close().await;
+        started.cluster_state.close().await;
         topology.close().await;
     };
     if timeout(CLOSE_TIMEOUT, drives).await.is_err() {
@@ -892,12 +757,12 @@ fn client_transport(certificates: Option<&Certificates>) -> ClientTransport {
 /// Logs configuration warnings, notifies the service manager and prints the banner.
 fn announce(
     config: &Config,
-    transport: ClientTransport,
     node: &LocalNode,
     generated_root: Option<Credential>,
     interfaces: Vec<IpAddr>,
     console: Vec<SocketAddr>,
 ) -> io::Result<()> {
+    let transport = client_transport(node.certificates.as_deref());
     let warnings = [
         transport_warning(&transport),
         fault_tolerance::layout_warning(node),
@@ -935,19 +800,4 @@ fn announce(
     // Test fixtures written for MinIO's container wait for this exact text.
     tracing::info!("S3 API: ready");
     Ok(())
-}
-
-/// Selects where audit records are queued: in the state directory, or else on an online local
-/// drive.
-fn audit_queue(config: &Config, started: &StartedNode) -> DiskQueue {
-    let (state, topology) = (config.state_dir.clone(), Arc::clone(&started.topology));
-    let dirs = move || -> Vec<PathBuf> {
-        let drives = topology.local_handles().filter(|handle| is_online(handle));
-        let roots = state
-            .as_deref()
-            .into_iter()
-            .chain(drives.map(|handle| handle.path()));
-        roots.map(|root| root.join(AUDIT_QUEUES)).collect()
-    };
-    DiskQueue::new(started.cluster_state.keyring_root(), Arc::new(dirs))
 }

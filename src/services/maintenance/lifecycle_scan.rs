@@ -9,13 +9,10 @@ use std::time::Duration;
 
 use cluster_state::{Bucket, ClusterState, IndexKey};
 use futures_util::future::BoxFuture;
-use lifecycle::{Clock, DayLength, Rules};
-use store::{
-    ExpiryPage, ExpiryScan, LifecycleChange, LifecycleSource, ObjectMetadata, ScanPosition, Store,
-    TargetId,
-};
+use lifecycle::{Clock, Rules};
+use store::{ExpiryPage, ExpiryScan, ScanPosition, Store};
 use tokio::time::{Instant, sleep};
-use types::{BucketId, RecordHeader};
+use types::BucketId;
 
 use crate::buckets::store_versioning;
 use crate::config::throttle;
@@ -31,63 +28,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const BUSY_DUTY_PERCENT: u32 = 20;
 /// The same while no node does.
 const IDLE_DUTY_PERCENT: u32 = 50;
-
-/// Receives each change that this node makes for a rule, with the name of its bucket.
-pub type LifecycleAudit = Box<dyn Fn(&str, LifecycleChange<'_>) + Send + Sync>;
-
-/// Returns whether a version of a key may still be missing at a replication target.
-pub type IsUnreplicated =
-    fn(&Bucket, &str, &RecordHeader, &ObjectMetadata, &dyn Fn(TargetId) -> bool) -> bool;
-
-/// Provides the store with the rules in this node's copy of the cluster state.
-struct ClusterLifecycle {
-    cluster_state: Arc<ClusterState>,
-    day: DayLength,
-    audit: LifecycleAudit,
-    is_unreplicated: IsUnreplicated,
-}
-
-impl LifecycleSource for ClusterLifecycle {
-    fn rules(&self, bucket: BucketId) -> Option<Rules> {
-        let state = self.cluster_state.view();
-        // A standby receives the effects of the rules from its primary.
-        let (_, bucket) = state
-            .buckets
-            .by_id(bucket)
-            .filter(|_| !state.is_standby())?;
-        bucket.lifecycle.clone()
-    }
-
-    fn has_replication(&self, bucket: BucketId) -> bool {
-        let state = self.cluster_state.view();
-        let bucket = state.buckets.by_id(bucket);
-        bucket.is_some_and(|(_, bucket)| bucket.replication.is_some())
-    }
-
-    fn is_unreplicated(
-        &self,
-        (bucket, key): (BucketId, &str),
-        header: &RecordHeader,
-        metadata: &ObjectMetadata,
-        is_queued: &dyn Fn(TargetId) -> bool,
-    ) -> bool {
-        let state = self.cluster_state.view();
-        let bucket = state.buckets.by_id(bucket);
-        bucket.is_some_and(|(_, bucket)| {
-            (self.is_unreplicated)(bucket, key, header, metadata, is_queued)
-        })
-    }
-
-    fn day(&self) -> DayLength {
-        self.day
-    }
-
-    fn record_change(&self, bucket: BucketId, change: LifecycleChange<'_>) {
-        let state = self.cluster_state.view();
-        let name = state.buckets.by_id(bucket).map(|(name, _)| name.as_str());
-        (self.audit)(name.unwrap_or_default(), change);
-    }
-}
 
 /// Applies lifecycle rules in the background.
 pub struct LifecycleScanner {
@@ -109,25 +49,12 @@ struct ScanProgress {
 }
 
 impl LifecycleScanner {
-    /// Creates the scanner, and lets `store` apply rules to the keys that any node nominates.
-    ///
-    /// Call it before [`Maintenance`](crate::Maintenance) starts, whose expiry of multipart uploads
-    /// must leave those alone that have a rule.
+    /// Creates the scanner.
     pub fn new(
         cluster_state: Arc<ClusterState>,
         store: Arc<Store>,
         environment: Arc<dyn ClusterEnvironment>,
-        day: DayLength,
-        audit: LifecycleAudit,
-        is_unreplicated: IsUnreplicated,
     ) -> Self {
-        let source: Arc<dyn LifecycleSource> = Arc::new(ClusterLifecycle {
-            cluster_state: Arc::clone(&cluster_state),
-            day,
-            audit,
-            is_unreplicated,
-        });
-        store.expirer().set_source(&source);
         Self {
             store,
             cluster_state,

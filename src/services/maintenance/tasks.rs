@@ -129,7 +129,7 @@ mod tests {
     use drive::{Drive, Fault, Identity, MemoryDrive, RecordKey};
     use futures_util::StreamExt;
     use store::{
-        HealDepth, NoPeers, ObjectMetadata, Preconditions, PutParams, SetConfig, Versioning,
+        HealDepth, ObjectMetadata, Preconditions, PutParams, SetConfig, StoreServices, Versioning,
     };
     use types::{
         BucketId, DeploymentId, DriveId, Epoch, Geometry, ObjectKey, Slot, StorageClass, Timestamp,
@@ -183,7 +183,7 @@ mod tests {
             reduced: geometry,
             membership: Epoch::default(),
         };
-        let store = Store::new(config.deployment, vec![config], Arc::new(NoPeers));
+        let store = Store::new(config.deployment, vec![config], StoreServices::fixture());
         for slot in 0..Slot::COUNT {
             store.grant(Slot::new(slot), Epoch::new(0, epoch));
         }

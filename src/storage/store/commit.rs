@@ -110,7 +110,9 @@ impl ErasureSet {
         }
         let record = Arc::make_mut(&mut payload.record);
         record.header = header;
-        if let Some(version_mac) = self.version_mac.get().filter(|_| is_new_version) {
+        if let Some(version_mac) = &self.services.version_mac
+            && is_new_version
+        {
             attach_mac(version_mac, record);
         }
         let was_unrepaired = self.unhealed.is_unrepaired(&payload.record_key);

@@ -1,7 +1,6 @@
 //! Counters for metrics, and heal events for traces.
 
 use std::collections::BTreeMap;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -23,7 +22,8 @@ pub struct HealEvent<'a> {
     pub result: &'a Result<KeyHealReport, Error>,
 }
 
-type HealObserver = Box<dyn Fn(&HealEvent<'_>) + Send + Sync>;
+/// A callback for heal events. It must not block.
+pub type HealObserver = Box<dyn Fn(&HealEvent<'_>) + Send + Sync>;
 
 /// What lifecycle rules have done on this process.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -54,7 +54,6 @@ pub struct Counters {
     governance_bypasses: AtomicU64,
     lifecycle: Mutex<LifecycleStats>,
     unreported_moves: Mutex<BTreeMap<u16, [u64; 3]>>,
-    heal_observer: OnceLock<HealObserver>,
 }
 
 impl Counters {
@@ -156,17 +155,6 @@ impl Counters {
     /// Returns the keys, versions and bytes moved out of each pool since the last call.
     pub fn take_unreported_moves(&self) -> BTreeMap<u16, [u64; 3]> {
         std::mem::take(&mut self.unreported_moves.lock())
-    }
-
-    /// Registers a callback for all later heal events. Only the first call has an effect.
-    pub fn set_heal_observer(&self, observer: impl Fn(&HealEvent<'_>) + Send + Sync + 'static) {
-        self.heal_observer.get_or_init(|| Box::new(observer));
-    }
-
-    pub(crate) fn emit_heal_event(&self, event: &HealEvent<'_>) {
-        if let Some(observer) = self.heal_observer.get() {
-            observer(event);
-        }
     }
 
     pub(crate) fn count_bad_shard(&self) {

@@ -179,12 +179,12 @@ impl ErasureSet {
 
     /// Returns the time for evaluating rules, unless too few nodes report theirs.
     pub(crate) fn lifecycle_clock(&self) -> Option<Clock> {
-        let day = self.lifecycle.get()?.day();
+        let day = self.services.lifecycle.day();
         self.majority_time().map(|now| Clock { now, day })
     }
 
     fn rules_and_clock(&self, bucket: BucketId) -> Option<(Rules, Clock)> {
-        let rules = self.lifecycle.get()?.rules(bucket);
+        let rules = self.services.lifecycle.rules(bucket);
         rules.zip(self.lifecycle_clock())
     }
 
@@ -300,9 +300,9 @@ impl ErasureSet {
             rule = change.rule,
             "applied lifecycle rule"
         );
-        if let Some(source) = self.lifecycle.get() {
-            source.record_change(loc.record_key.bucket(), change);
-        }
+        self.services
+            .lifecycle
+            .record_change(loc.record_key.bucket(), change);
     }
 
     /// Returns whether a lifecycle rule determines when an upload is aborted.
@@ -311,10 +311,13 @@ impl ErasureSet {
         upload_loc: &UploadLocation,
         header: &RecordHeader,
     ) -> bool {
-        self.lifecycle.get().is_some_and(|source| {
-            let rules = source.rules(upload_loc.upload.record_key.bucket());
-            let (key, day) = (upload_loc.key.as_str(), source.day());
-            rules.is_some_and(|rules| rules.upload_deadline(key, header.modified, day).is_some())
+        let source = &self.services.lifecycle;
+        let rules = source.rules(upload_loc.upload.record_key.bucket());
+        let key = upload_loc.key.as_str();
+        rules.is_some_and(|rules| {
+            rules
+                .upload_deadline(key, header.modified, source.day())
+                .is_some()
         })
     }
 }

@@ -174,7 +174,7 @@ pub(crate) async fn heal_and_report(
             }
         }
     }
-    set.counters.emit_heal_event(&HealEvent {
+    (set.services.heal_observer)(&HealEvent {
         record_key,
         duration: started.elapsed(),
         result: &report,

@@ -72,6 +72,8 @@ mod counters;
 mod encoding;
 mod error;
 mod expiry;
+#[cfg(feature = "fixture")]
+mod fixture;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod heal;
@@ -88,7 +90,7 @@ mod set;
 mod shards;
 mod store;
 
-pub use counters::{Counters, HealEvent, LifecycleStats};
+pub use counters::{Counters, HealEvent, HealObserver, LifecycleStats};
 pub use encoding::digest::md5_of;
 pub use error::{Cause, Error, WriteError};
 pub use heal::scan::{HealScan, ScanStats};
@@ -119,6 +121,7 @@ pub use record::receipt::{Receipt, ReceiptState};
 pub use set::SetConfig;
 pub use set::bucket_state::{BucketStateSource, ClusterClock};
 pub use set::lifecycle_source::{LifecycleChange, LifecycleSource};
+pub use set::services::StoreServices;
 pub use shards::Verification;
 pub use shards::staging::Body;
 pub use shards::stream::StoredVersion;

@@ -14,21 +14,18 @@ mod locality;
 mod presumption;
 mod query;
 mod rescan;
+pub(crate) mod services;
 pub(crate) mod stragglers;
 mod under_replicated;
 pub(crate) mod unhealed;
 pub(crate) mod write_set;
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crypto::VersionMac;
-use drive::{
-    Drive, DriveRecord, DriveRecords, RecordKey, RecordsRequest, Status, UploadPool,
-    VersionSelector,
-};
+use drive::{Drive, DriveRecord, DriveRecords, RecordKey, RecordsRequest, Status, VersionSelector};
 use erasure::Codec;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -45,18 +42,16 @@ use types::{DeploymentId, Epoch, Geometry, NodeId, RecordHeader, RecordKind, Slo
 use crate::counters::Counters;
 use crate::encoding::md5::Md5Pool;
 use crate::error::{Cause, Error};
-use crate::protocol::transport::ForwardTransport;
 use crate::record::data_ids::DataIdGenerator;
 use crate::record::location::SlotMask;
 use crate::record::strip_substitute;
 use crate::set::backlog::Backlog;
-use crate::set::bucket_state::{BucketStateSource, ClusterClock};
 use crate::set::file_check::FullFileCheck;
 use crate::set::heal_queue::HealQueue;
 use crate::set::leaseholder::{Lease, Leaseholder, is_lease_error};
-use crate::set::lifecycle_source::LifecycleSource;
 use crate::set::presumption::PresumptionDelay;
 use crate::set::rescan::RescanSlots;
+use crate::set::services::StoreServices;
 use crate::set::stragglers::Stragglers;
 use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
@@ -99,10 +94,8 @@ pub(crate) struct ErasureSet {
     pub(crate) drives: Vec<Arc<dyn Drive>>,
     /// The drives, grouped by node.
     pub(crate) nodes: Vec<DriveMask>,
-    /// The node of each drive. May be empty if all are on one node.
-    drive_nodes: Vec<NodeId>,
-    /// The drives of this node. If unset, lookups prefer no node.
-    local_drives: OnceLock<DriveMask>,
+    /// The drives of this node. If `None`, lookups prefer no node.
+    local_drives: Option<DriveMask>,
     pub(crate) exclusions: Exclusions,
     /// The standard geometry at startup. It may be outdated, so use it only for values that all
     /// geometries of the set share, or as a performance hint.
@@ -110,7 +103,6 @@ pub(crate) struct ErasureSet {
     /// The geometries of new objects.
     pub(crate) classes: parking_lot::RwLock<StorageClasses>,
     pub(crate) leaseholder: Leaseholder,
-    pub(crate) buffers: UploadPool,
     pub(crate) md5: Arc<Md5Pool>,
     pub(crate) data_ids: DataIdGenerator,
     pub(crate) heal_queue: HealQueue,
@@ -132,12 +124,7 @@ pub(crate) struct ErasureSet {
     pub(crate) download_budget: BufferBudget,
     pub(crate) counters: Arc<Counters>,
     pub(crate) background_commits: CommitSender,
-    pub(crate) version_mac: OnceLock<Arc<VersionMac>>,
-    pub(crate) bucket_state: OnceLock<Arc<dyn BucketStateSource>>,
-    pub(crate) clock: OnceLock<Arc<dyn ClusterClock>>,
-    pub(crate) lifecycle: OnceLock<Arc<dyn LifecycleSource>>,
-    /// The transport to the leaseholders of other slots.
-    pub(crate) transport: Arc<dyn ForwardTransport>,
+    pub(crate) services: Arc<StoreServices>,
     /// The slots that are migrating out of this set's pool.
     pub(crate) outgoing_slots: parking_lot::RwLock<SlotMask>,
     /// All migrating slots.
@@ -153,10 +140,9 @@ pub(crate) struct ErasureSet {
 pub(crate) struct SharedResources {
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) download_budget: BufferBudget,
-    pub(crate) buffers: UploadPool,
     pub(crate) md5: Arc<Md5Pool>,
     pub(crate) counters: Arc<Counters>,
-    pub(crate) transport: Arc<dyn ForwardTransport>,
+    pub(crate) services: Arc<StoreServices>,
 }
 
 /// Whether a drive's response counts toward the read quorum.
@@ -227,7 +213,6 @@ impl ErasureSet {
             outgoing_slots: parking_lot::RwLock::default(),
             migrating_slots: parking_lot::RwLock::default(),
             active_reads: AtomicUsize::new(0),
-            buffers: shared.buffers.clone(),
             md5: Arc::clone(&shared.md5),
             counters: Arc::clone(&shared.counters),
             data_ids: DataIdGenerator::default(),
@@ -244,11 +229,7 @@ impl ErasureSet {
             verify_budget: BufferBudget::new(HEAL_READ_AHEAD_MIB),
             download_budget: shared.download_budget.clone(),
             background_commits,
-            version_mac: OnceLock::new(),
-            bucket_state: OnceLock::new(),
-            clock: OnceLock::new(),
-            lifecycle: OnceLock::new(),
-            transport: Arc::clone(&shared.transport),
+            services: Arc::clone(&shared.services),
             deployment: config.deployment,
             pool: config.pool,
             number,
@@ -261,8 +242,10 @@ impl ErasureSet {
             leaseholder: Leaseholder::new(config.deployment, config.membership),
             codecs: parking_lot::Mutex::new(Vec::new()),
             nodes: group_by_node(&config.nodes),
-            drive_nodes: config.nodes,
-            local_drives: OnceLock::new(),
+            local_drives: shared
+                .services
+                .local_node
+                .map(|node| locality::drives_of(node, &config)),
             exclusions: Exclusions::default(),
             drives: config.drives,
         };
@@ -355,7 +338,7 @@ impl ErasureSet {
     /// Returns the same lease with a higher fence if the cause was a drive admission, or `None` if
     /// the lease is lost.
     pub(crate) async fn handle_fenced(&self, lease: Lease) -> Option<Lease> {
-        self.transport.catch_up().await;
+        self.services.transport.catch_up().await;
         self.leaseholder.handle_fenced(lease)
     }
 

@@ -18,11 +18,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crypto::{Envelope, VersionMac};
-use drive::{RecordKey, UploadPool};
+use crypto::Envelope;
+use drive::RecordKey;
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
-use types::{BucketId, DeploymentId, Epoch, NodeId, ObjectKey, RecordHeader, Slot, VersionId};
+use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, Slot, VersionId};
 
 use crate::commit::rewrite::fetch_record;
 use crate::commit::{BackgroundCommitter, run_watermark_loop};
@@ -38,15 +38,15 @@ use crate::protocol::foreign::ForeignMetadata;
 use crate::protocol::messages::{ForwardedResponse, KeyOp, StagedVersion};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::EventContext;
-use crate::protocol::transport::ForwardTransport;
 use crate::protocol::write::{
     DeleteOutput, DeleteParams, MetadataUpdate, PutOutput, PutParams, RetentionChange, WriteParams,
 };
 use crate::queue::DurableQueue;
 use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
-use crate::set::bucket_state::{BucketStateSource, ClusterClock};
+use crate::set::backlog::Backlog;
 use crate::set::key_locks::KeyLocks;
+use crate::set::services::StoreServices;
 use crate::set::{BufferBudget, ErasureSet, SetConfig, SharedResources};
 use crate::shards::inline::KeyRef;
 use crate::shards::staging::Body;
@@ -69,7 +69,7 @@ pub struct Store {
     /// Serialises changes to a key with its migration to another pool.
     pub(crate) migration_locks: KeyLocks,
     pub(crate) active_writes: Arc<ActiveWrites>,
-    pub(crate) transport: Arc<dyn ForwardTransport>,
+    pub(crate) services: Arc<StoreServices>,
     /// The results of this process's heal scans.
     pub(crate) scan_coverage: Arc<ScanCoverage>,
     counters: Arc<Counters>,
@@ -84,32 +84,20 @@ impl Store {
     ///
     /// Panics outside a tokio runtime. Background tasks finish commits and send commit watermarks
     /// until the store is dropped.
-    pub fn new(
-        deployment: DeploymentId,
-        sets: Vec<SetConfig>,
-        transport: Arc<dyn ForwardTransport>,
-    ) -> Self {
-        Self::with_upload_pool(deployment, sets, transport, UploadPool::default())
-    }
-
-    /// Like [`Self::new`], but encodes uploads in buffers from `buffers`, which the local drives
-    /// should share.
-    pub fn with_upload_pool(
-        deployment: DeploymentId,
-        sets: Vec<SetConfig>,
-        transport: Arc<dyn ForwardTransport>,
-        buffers: UploadPool,
-    ) -> Self {
+    pub fn new(deployment: DeploymentId, sets: Vec<SetConfig>, services: StoreServices) -> Self {
         let counters = Arc::new(Counters::default());
         // The upload pool follows the memory limit of the process.
-        let download_mib = usize::try_from((buffers.capacity() / 2) >> 20).unwrap_or(0);
+        let download_mib =
+            usize::try_from((services.upload_pool.capacity() / 2) >> 20).unwrap_or(0);
         let shared = SharedResources {
-            backlog: Arc::default(),
+            backlog: Arc::new(Backlog {
+                rules: services.queue_rules.clone(),
+                ..Backlog::default()
+            }),
             download_budget: BufferBudget::new(download_mib),
-            buffers,
             md5: Arc::new(Md5Pool::new()),
             counters: Arc::clone(&counters),
-            transport: Arc::clone(&transport),
+            services: Arc::new(services),
         };
         let mut sets_per_pool: BTreeMap<u16, usize> = BTreeMap::new();
         let start = |(number, config): (usize, SetConfig)| {
@@ -139,23 +127,9 @@ impl Store {
             migration_locks: KeyLocks::new(),
             sets,
             active_writes: Arc::default(),
-            transport,
+            services: shared.services,
             scan_coverage: Arc::default(),
             counters,
-        }
-    }
-
-    /// Names the node that this store runs on, so that lookups prefer its drives. Call it once,
-    /// before the first request.
-    pub fn set_local_node(&self, node: NodeId) {
-        self.sets.iter().for_each(|set| set.set_local_node(node));
-    }
-
-    /// Enables authentication of encrypted versions. Call it once, before the first request.
-    pub fn set_version_mac(&self, version_mac: VersionMac) {
-        let version_mac = Arc::new(version_mac);
-        for set in &self.sets {
-            set.version_mac.get_or_init(|| Arc::clone(&version_mac));
         }
     }
 
@@ -579,24 +553,6 @@ impl Store {
             Some((bucket, key, since.elapsed()))
         };
         locked.filter_map(key).collect()
-    }
-
-    /// Sets the source that the leaseholder consults before it sequences a change to an object.
-    /// Call it once, before the first request.
-    pub fn set_bucket_state_source(&self, source: impl BucketStateSource) {
-        let source: Arc<dyn BucketStateSource> = Arc::new(source);
-        for set in &self.sets {
-            set.bucket_state.get_or_init(|| Arc::clone(&source));
-        }
-    }
-
-    /// Sets the clock against which retention is enforced. Call it once, before the first request.
-    /// Without a clock, no retention expires.
-    pub fn set_clock(&self, clock: impl ClusterClock) {
-        let clock: Arc<dyn ClusterClock> = Arc::new(clock);
-        for set in &self.sets {
-            set.clock.get_or_init(|| Arc::clone(&clock));
-        }
     }
 
     /// Reads the metadata of the record that a listing showed, even if it is undecidable.

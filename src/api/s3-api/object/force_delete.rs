@@ -4,8 +4,6 @@
 //! nothing that such a request could not (decision 0057). It stops at the first failure or when the
 //! client disconnects, and a retry continues with what is left.
 
-use std::sync::OnceLock;
-
 use auth::{Action, Resource};
 use cluster_state::Versioning;
 use futures_util::{StreamExt, stream};
@@ -178,7 +176,7 @@ async fn remove_page(
                 version: is_versioned.then_some(version),
                 if_match: None,
             };
-            delete_entry(handler, req, bucket, object, &OnceLock::new()).await?;
+            delete_entry(handler, req, bucket, object, || req.charge_bucket(bucket)).await?;
         }
         Ok::<_, S3Error>(())
     };

@@ -344,6 +344,7 @@ mod tests {
 
     /// Pool 0 has one drive on each of two nodes. Pool 1 has two drives on node 2.
     fn test_topology() -> Topology {
+        let traces = server_telemetry::broadcast::Broadcaster::new();
         let deployment = DeploymentId::from_bytes([7; 16]);
         let set = |(pool, nodes): (u16, [u64; 2])| {
             let handle = |(index, node): (usize, u64)| {
@@ -352,7 +353,7 @@ mod tests {
                     path: format!("/{pool}/{index}").into(),
                 };
                 let identity = identity_at(deployment, (pool, 0), index, UNKNOWN_DRIVE_ID);
-                Arc::new(DriveHandle::new_offline(endpoint, identity, "a test"))
+                Arc::new(DriveHandle::new_offline(endpoint, identity, &traces))
             };
             SetLayout {
                 id: (pool, 0),
@@ -364,6 +365,7 @@ mod tests {
         let secret = cluster_state::ClusterSecret::from_bytes([7; 32]);
         Topology {
             record_dir: None,
+            traces: Arc::clone(&traces),
             deployment,
             secret_location: crate::drives::discovery::SecretLocation::Shares,
             required_keys: <_>::default(),

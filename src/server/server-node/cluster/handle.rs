@@ -54,10 +54,9 @@ pub struct StatusPublisher {
     /// The gossip view of all nodes.
     pub members: Arc<Membership>,
     pub(crate) node_ca: Arc<CaManager>,
-    /// The running node. Set at the end of startup.
+    /// The running node. Set at the end of startup, which needs gossip to get that far.
     pub node: OnceLock<Weak<dyn ServingStatus>>,
-    /// Client activity. Set once the node accepts requests.
-    pub load: OnceLock<Arc<ClientLoad>>,
+    load: Arc<ClientLoad>,
     is_serving: AtomicBool,
     started: Instant,
 }
@@ -70,6 +69,7 @@ impl StatusPublisher {
         cluster_state: &Arc<ClusterState>,
         members: &Arc<Membership>,
         node_ca: &Arc<CaManager>,
+        load: &Arc<ClientLoad>,
     ) -> Arc<Self> {
         Arc::new(Self {
             node_config: Arc::clone(node_config),
@@ -79,7 +79,7 @@ impl StatusPublisher {
             members: Arc::clone(members),
             node_ca: Arc::clone(node_ca),
             node: OnceLock::new(),
-            load: OnceLock::new(),
+            load: Arc::clone(load),
             is_serving: AtomicBool::new(false),
             started: Instant::now(),
         })
@@ -105,7 +105,7 @@ impl StatusPublisher {
             address: address.cloned().unwrap_or_default(),
             ready: self.is_serving.load(Ordering::Relaxed) && !self.cluster_state.is_isolated(),
             lacks_drives: self.cluster_state.lacks_drives(),
-            idle: self.load.get().is_none_or(|load| load.is_idle()),
+            idle: self.load.is_idle(),
             uptime_s: self.started.elapsed().as_secs(),
             live_nodes: live.map(|member| member.node.as_u64()).collect(),
             applied_index: *self.cluster_state.watch_applied().borrow(),

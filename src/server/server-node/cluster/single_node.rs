@@ -3,19 +3,16 @@
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
-use maintenance::{MajorityClock, StoreSync};
-use server_config::Config;
-use server_host::shutdown::ServiceControl;
+use maintenance::StoreSync;
 use store::NoPeers;
 use tokio::task::spawn_blocking;
 use types::NodeId;
 
 use crate::cluster::node_ca::CaManager;
 use crate::cluster::startup::abort_when_raft_stops;
-use crate::cluster::{ClusterError, StartedNode};
+use crate::cluster::{ClusterError, StartedNode, StartupContext};
 use crate::drives::discovery::{DiscoveryError, open_single_node, update_shares};
 use crate::drives::state_init;
-use crate::drives::store_setup::open_store;
 
 /// Opens the drives, cluster state and store of a single-node deployment.
 ///
@@ -23,19 +20,21 @@ use crate::drives::store_setup::open_store;
 ///
 /// Fails if the drives or the cluster state cannot be opened, or do not match.
 pub fn start_single_node<'a>(
-    config: &'a Config,
-    control: &'a Arc<ServiceControl>,
+    context: &'a StartupContext<'_>,
 ) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
     Box::pin(async move {
+        let config = context.config;
         let task_config = config.clone();
         let topology = spawn_blocking(move || open_single_node(&task_config)).await;
         let topology = topology.map_err(|_| DiscoveryError::Interrupted)??;
         let state = state_init::init_single_node(config, &topology).await?;
         let topology = Arc::new(topology);
         update_shares(&topology, &state.cluster_state).await;
-        let store = open_store(&topology, &state.cluster_state, Arc::new(NoPeers));
-        store.set_clock(MajorityClock::new(&state.cluster_state));
-        tokio::spawn(abort_when_raft_stops(&state.cluster_state, control));
+        let address = config.nodes.get(&topology.node_id).map(ToString::to_string);
+        let (store, sources) = context
+            .open_store(address, &topology, &state.cluster_state, Arc::new(NoPeers))
+            .map_err(ClusterError::Audit)?;
+        tokio::spawn(abort_when_raft_stops(&state.cluster_state, context.control));
         let mut follower = StoreSync::new(NodeId::new(state_init::SINGLE_NODE_ID), state.start);
         follower.apply(&state.cluster_state.view(), &store);
         let node_ca = CaManager::load(&topology).await?;
@@ -44,7 +43,8 @@ pub fn start_single_node<'a>(
             node_ca,
             topology,
             cluster_state: state.cluster_state,
-            store: Arc::new(store),
+            store,
+            sources,
             generated_root: state.generated_root,
             previous_root: state.previous_root,
             cluster_handle: None,

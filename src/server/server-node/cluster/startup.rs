@@ -9,7 +9,7 @@ use cluster_state::{
 };
 use drive::Drive;
 use futures_util::future::LocalBoxFuture;
-use maintenance::{ClusterBucketState, MajorityClock, StoreSync};
+use maintenance::{ClusterBucketState, StoreSync};
 use membership::Membership;
 use rpc::{JoinKey, Peers, RpcServer};
 use server_config::{Config, Credential};
@@ -35,7 +35,8 @@ use crate::cluster::services::{
     GossipSender, GossipService, RaftRpcClient, RaftService, StoreService,
 };
 use crate::cluster::{
-    PeerAcceptor, ResolvedConfig, admitted_drives, expansion, initial_drives, lease_allocator,
+    PeerAcceptor, ResolvedConfig, StartupContext, admitted_drives, expansion, initial_drives,
+    lease_allocator,
 };
 use crate::drives::degraded::{open_cluster_state, prepare_read_only};
 use crate::drives::discovery::{
@@ -44,8 +45,9 @@ use crate::drives::discovery::{
 };
 use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, is_online};
 use crate::drives::offline_drive::OfflineDrive;
-use crate::drives::state_init::{self, StateInitError, configured_root, establish_root};
-use crate::drives::store_setup::open_store;
+use crate::drives::state_init;
+use crate::drives::state_init::{StateInitError, configured_root, establish_root};
+use crate::streaming::EventSources;
 
 /// How long to wait for Raft before logging a warning and retrying.
 const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -64,6 +66,8 @@ pub struct StartedNode {
     pub cluster_state: Arc<ClusterState>,
     /// The object store.
     pub store: Arc<Store>,
+    /// The sources of logs, traces, audit records and bucket events.
+    pub sources: Arc<EventSources>,
     /// The CA of the node certificates.
     pub node_ca: Arc<CaManager>,
     /// The root credential, if this start generated it.
@@ -132,6 +136,9 @@ pub enum ClusterError {
     /// Node certificates could not be created.
     #[error(transparent)]
     Rpc(#[from] rpc::Error),
+    /// A target of the audit log could not be opened.
+    #[error("cannot start: {0}")]
+    Audit(#[source] std::io::Error),
     /// Gossip could not be started.
     #[error(transparent)]
     Membership(#[from] membership::Error),
@@ -145,11 +152,11 @@ pub enum ClusterError {
 /// Fails if the configuration, drives and peers disagree, or a component cannot be opened. After
 /// [`ClusterError::Detached`], the caller should restart the process.
 pub fn start_node<'a>(
-    config: &'a Config,
+    context: &'a StartupContext<'_>,
     acceptor: &'a Arc<PeerAcceptor>,
-    control: &'a Arc<ServiceControl>,
 ) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
     Box::pin(async move {
+        let config = context.config;
         let root = config.root.as_ref().ok_or(ClusterError::NoCredential)?;
         let node_config = resolve_config(config, acceptor.configured_id).await?;
         let discovery = discover_drives(&node_config).await?;
@@ -167,7 +174,7 @@ pub fn start_node<'a>(
         let members = start_gossip(acceptor, &topology, &host, Arc::clone(&gossip)).await?;
         let cluster_state = start_raft(&node_config, &topology, &members, &peers).await?;
         gossip.follow_probes(&cluster_state);
-        tasks.spawn(abort_when_raft_stops(&cluster_state, control));
+        tasks.spawn(abort_when_raft_stops(&cluster_state, context.control));
         tasks.spawn(Arc::clone(&node_ca).follow(Arc::clone(&cluster_state)));
         let keys = new_root_key(config, &cluster_state, &node_ca, &topology);
         acceptor.set_root_key(keys, configured_root(config));
@@ -179,13 +186,20 @@ pub fn start_node<'a>(
         let live = members.live_members().map(|member| member.node).collect();
         wait_for_drive_reports(&topology, live).await;
         demote_rolled_back(&topology, &opened_at).await;
-        let publisher =
-            StatusPublisher::new(&node_config, &topology, &cluster_state, &members, &node_ca);
+        let publisher = StatusPublisher::new(
+            &node_config,
+            &topology,
+            &cluster_state,
+            &members,
+            &node_ca,
+            &context.metrics.demand,
+        );
         let admitted = register_node(config, &publisher).await?;
         acceptor.unpresented_root.lock().take();
 
         tasks.spawn(admitted_drives::follow(&publisher, &host, &peers));
-        let store = start_store(acceptor, &host, &publisher, Arc::clone(&peers), &mut tasks);
+        let (store, sources) =
+            start_store(context, acceptor, &host, &publisher, &peers, &mut tasks)?;
         admitted_drives::fence_admitted(&store, &cluster_state, &admitted).await;
         let local_drives = topology.local_handles();
         local_drives.for_each(|handle| export_drive(&host, Arc::clone(handle) as _));
@@ -200,6 +214,7 @@ pub fn start_node<'a>(
             topology,
             cluster_state,
             store,
+            sources,
             node_ca,
             generated_root: None,
             previous_root,
@@ -425,16 +440,17 @@ async fn exchange_log_positions(topology: &Arc<Topology>, host: &RpcServer) -> V
 
 /// Opens the store, subscribes it to lease changes and starts accepting forwarded requests.
 fn start_store(
+    context: &StartupContext<'_>,
     acceptor: &PeerAcceptor,
     host: &RpcServer,
     publisher: &StatusPublisher,
-    peers: Arc<Peers>,
+    peers: &Arc<Peers>,
     tasks: &mut JoinSet<()>,
-) -> Arc<Store> {
+) -> Result<(Arc<Store>, Arc<EventSources>), ClusterError> {
     let node_id = publisher.topology.node_id;
     let (applied_tx, applied) = watch::channel(0);
     let cluster_state = &publisher.cluster_state;
-    let relay = Relay::new(peers, Arc::clone(&publisher.members));
+    let relay = Relay::new(Arc::clone(peers), Arc::clone(&publisher.members));
     host.register_service(Arc::<Relay>::clone(&relay));
     let router = LeaseRouter {
         node_id,
@@ -443,14 +459,16 @@ fn start_store(
         relay,
         applied,
     };
-    let store = Arc::new(open_store(
-        &publisher.topology,
-        cluster_state,
-        Arc::new(router),
-    ));
-    // Other nodes may forward changes before startup has set the rules that apply to them.
-    store.queue().require_rules();
-    store.set_clock(MajorityClock::new(cluster_state));
+    let nodes = &publisher.node_config.config.nodes;
+    let address = nodes.get(&node_id).map(ToString::to_string);
+    let (store, sources) = context
+        .open_store(
+            address,
+            &publisher.topology,
+            cluster_state,
+            Arc::new(router),
+        )
+        .map_err(ClusterError::Audit)?;
     let follower = StoreSync::new(node_id, acceptor.start);
     tasks.spawn(follower.run(Arc::clone(cluster_state), Arc::clone(&store), applied_tx));
     let service = StoreService {
@@ -458,7 +476,7 @@ fn start_store(
         bucket_state: Arc::new(ClusterBucketState::new(cluster_state)),
     };
     host.register_service(Arc::new(service));
-    store
+    Ok((store, sources))
 }
 
 /// Returns whether every slot has a leaseholder, so that any key can be written.

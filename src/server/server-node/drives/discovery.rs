@@ -21,32 +21,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use bootstrap_files::{
-    flush_bootstrap_files, maintain_bootstrap_files, reinstate_key_versions,
-};
 use cluster_state::ClusterSecret;
-pub use deployment_record::record_pools;
 use drive::{
     Drive, DriveFormat, Identity, Limits, LocalDrive, Options, PathState, RebuildState, Status,
 };
-pub use error::DiscoveryError;
-pub use expansion::check_strength;
 use futures_util::future::BoxFuture;
-pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
-pub use inspect::{INSPECT_TIMEOUT, run_parallel};
-pub(crate) use minio_drive::check_outside_minio;
 use parking_lot::Mutex;
-pub use pools::{has_fewer_pools, persist_pools};
-pub use required_keys::MissingKey;
-pub use rollback::{accept_stale_drive, demote_rolled_back, log_positions, reopen_rolled_back};
-pub use secret::SecretError;
-pub use secret::{SecretLocation, find_local_secret};
 use server_config::{Config, Endpoint, KmsConfig, Pool};
 use server_host::fs_check::FsPolicy;
 use server_host::{descriptors_max, memory_max};
-pub use sets::SetLayout;
-pub(crate) use sets::find_position;
-pub use shares::update_shares;
+use server_telemetry::broadcast::Broadcaster;
+use server_telemetry::storage_trace::TraceChannel;
 use tokio::task::JoinSet;
 use types::{DeploymentId, DriveId, NodeId};
 
@@ -61,6 +46,24 @@ use crate::drives::discovery::required_keys::RequiredKeys;
 use crate::drives::discovery::sets::{configured_sets, restore_pool_numbers};
 use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, identity_at};
 use crate::drives::offline_drive::OfflineDrive;
+
+pub use bootstrap_files::{
+    flush_bootstrap_files, maintain_bootstrap_files, reinstate_key_versions,
+};
+pub use deployment_record::record_pools;
+pub use error::DiscoveryError;
+pub use expansion::check_strength;
+pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
+pub use inspect::{INSPECT_TIMEOUT, run_parallel};
+pub(crate) use minio_drive::check_outside_minio;
+pub use pools::{has_fewer_pools, persist_pools};
+pub use required_keys::MissingKey;
+pub use rollback::{accept_stale_drive, demote_rolled_back, log_positions, reopen_rolled_back};
+pub use secret::SecretError;
+pub use secret::{SecretLocation, find_local_secret};
+pub use sets::SetLayout;
+pub(crate) use sets::find_position;
+pub use shares::update_shares;
 
 /// Time limit for opening a drive, which replays the tail of its log.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -89,6 +92,8 @@ pub struct Topology {
     pub dir_policy: DirPolicy,
     /// Options for opening drives.
     pub options: Options,
+    /// Traces of the requests to local drives.
+    pub(crate) traces: TraceChannel,
 }
 
 /// Requirements that a directory must meet to be used as a drive.
@@ -423,8 +428,9 @@ impl DriveDiscovery {
             failpoints: drive::Failpoints::from_env(),
             ..Options::new(secret.drive_secret())
         };
+        let traces = Broadcaster::new();
         let sets = self.sets.iter();
-        let sets = sets.map(|set| empty_set(deployment, self.node_id, set, remote));
+        let sets = sets.map(|set| empty_set(deployment, self.node_id, set, &traces, remote));
         Topology {
             deployment,
             secret,
@@ -440,6 +446,7 @@ impl DriveDiscovery {
                 fs_policy: self.fs_policy,
             },
             options,
+            traces,
         }
     }
 
@@ -619,7 +626,7 @@ fn attach_drive(topology: &mut Topology, dir: &DriveDir, drive: LocalDrive, iden
             node: topology.node_id,
             path: dir.path.clone(),
         };
-        *handle = Arc::new(DriveHandle::new_local(endpoint, drive));
+        *handle = Arc::new(DriveHandle::new_local(endpoint, drive, &topology.traces));
     }
 }
 
@@ -628,12 +635,13 @@ fn empty_set(
     deployment: DeploymentId,
     node_id: NodeId,
     set: &SetLayout<Endpoint>,
+    traces: &TraceChannel,
     remote: &impl Fn(NodeId, Identity) -> Arc<dyn Drive>,
 ) -> SetLayout<Arc<DriveHandle>> {
     let handle = |(index, endpoint): (usize, &Endpoint)| {
         let identity = identity_at(deployment, set.id, index, UNKNOWN_DRIVE_ID);
         Arc::new(if endpoint.node == node_id {
-            DriveHandle::new_offline(endpoint.clone(), identity, "not found")
+            DriveHandle::new_offline(endpoint.clone(), identity, traces)
         } else {
             let drive = remote(endpoint.node, identity);
             DriveHandle::new_remote(endpoint.clone(), drive)

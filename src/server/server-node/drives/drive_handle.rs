@@ -1,8 +1,8 @@
 //! A stable handle to whichever drive currently occupies a position in an erasure set.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use drive::{
 use parking_lot::RwLock;
 use server_config::Endpoint;
 use server_host::clock_ms;
-use server_telemetry::storage_trace::{DriveTracer, TracedReader};
+use server_telemetry::storage_trace::{DriveTracer, TraceChannel, TracedReader};
 use types::{DataId, DeploymentId, DriveId, NodeId};
 
 use crate::drives::offline_drive::OfflineDrive;
@@ -49,8 +49,8 @@ pub struct DriveHandle {
     backend: RwLock<Backend>,
     reattachments: AtomicU64,
     attached_at_ms: AtomicU64,
-    /// Traces the requests to a local drive. Set at the end of startup.
-    pub tracer: OnceLock<DriveTracer>,
+    /// Traces the requests to a local drive.
+    tracer: Option<DriveTracer>,
 }
 
 /// The drive behind a handle.
@@ -73,35 +73,33 @@ impl Backend {
 
 impl DriveHandle {
     /// Creates a handle without a drive. `identity` may contain [`UNKNOWN_DRIVE_ID`].
-    pub fn new_offline(endpoint: Endpoint, identity: Identity, reason: &str) -> Self {
-        Self::new(
-            endpoint,
-            Backend::Offline(OfflineDrive::new(identity, reason)),
-        )
+    pub fn new_offline(endpoint: Endpoint, identity: Identity, traces: &TraceChannel) -> Self {
+        let drive = OfflineDrive::new(identity, "not found");
+        Self::new(endpoint, Backend::Offline(drive), Some(traces))
     }
 
     /// Creates a handle for an open local drive.
-    pub(crate) fn new_local(endpoint: Endpoint, drive: LocalDrive) -> Self {
-        Self::new(endpoint, Backend::Local(Arc::new(drive)))
+    pub(crate) fn new_local(endpoint: Endpoint, drive: LocalDrive, traces: &TraceChannel) -> Self {
+        Self::new(endpoint, Backend::Local(Arc::new(drive)), Some(traces))
     }
 
     /// Creates a handle for a position on another node, which manages the actual drive.
     pub(crate) fn new_remote(endpoint: Endpoint, drive: Arc<dyn Drive>) -> Self {
-        Self::new(endpoint, Backend::Remote(drive))
+        Self::new(endpoint, Backend::Remote(drive), None)
     }
 
-    fn new(endpoint: Endpoint, backend: Backend) -> Self {
+    fn new(endpoint: Endpoint, backend: Backend, traces: Option<&TraceChannel>) -> Self {
         Self {
+            tracer: traces.map(|traces| DriveTracer::new(traces, &endpoint.path)),
             endpoint,
             backend: RwLock::new(backend),
             reattachments: AtomicU64::new(0),
             attached_at_ms: AtomicU64::new(clock_ms()),
-            tracer: OnceLock::new(),
         }
     }
 
     fn active_tracer(&self) -> Option<&DriveTracer> {
-        self.tracer.get().filter(|tracer| tracer.is_enabled())
+        self.tracer.as_ref().filter(|tracer| tracer.is_enabled())
     }
 
     /// Submits an operation to the current drive, and traces it as `name`.

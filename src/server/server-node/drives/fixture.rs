@@ -14,14 +14,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_state::{ClusterState, ClusterStateConfig, Command};
+use crypto::VersionMac;
 use drive::{Drive, Limits, Record, RecordKey, RecordsRequest, Scan, Status, VersionSelector};
 use futures_util::StreamExt;
 use futures_util::future::{LocalBoxFuture, join_all};
-use maintenance::StoreSync;
+use maintenance::{ClusterBucketState, StoreSync};
 use server_config::{Environment, load};
 use store::{
     CompleteParams, DeleteParams, HealDepth, ListRequest, ListedUpload, ListedVersion, NewUpload,
-    NoPeers, ObjectMetadata, Part, Preconditions, PutParams, PutPartParams, ScanStats, Store,
+    ObjectMetadata, Part, Preconditions, PutParams, PutPartParams, ScanStats, Store, StoreServices,
     UploadsRequest, Versioning, VersionsRequest,
 };
 use types::{
@@ -153,7 +154,14 @@ impl TestNode {
             cluster_state.propose(create).await.unwrap();
         }
         let bucket = cluster_state.view().buckets["bucket"].id();
-        let store = Arc::new(open_store(&topology, &cluster_state, Arc::new(NoPeers)));
+        let services = StoreServices {
+            upload_pool: topology.options.limits.upload_pool.clone(),
+            local_node: Some(topology.node_id),
+            version_mac: Some(VersionMac::new(cluster_state.keyring_root())),
+            bucket_state: Arc::new(ClusterBucketState::new(&cluster_state)),
+            ..StoreServices::fixture()
+        };
+        let store = Arc::new(open_store(&topology, &cluster_state, services));
         StoreSync::new(NodeId::new(1), StartId::new(1)).apply(&cluster_state.view(), &store);
         Self {
             topology: Arc::new(topology),

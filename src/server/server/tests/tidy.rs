@@ -166,7 +166,11 @@ fn layer_violations(files: &[Source]) -> Vec<String> {
             continue;
         };
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
-            for other in table(&file.text, kind) {
+            // A crate depends on itself to enable a feature for its integration tests.
+            for other in table(&file.text, kind)
+                .into_iter()
+                .filter(|other| *other != name)
+            {
                 let above = LAYERS.iter().skip(layer).flat_map(|crates| crates.iter());
                 if above.into_iter().any(|candidate| *candidate == other) {
                     found.push(format!(

@@ -16,7 +16,7 @@ use maintenance::{
 use proto::forward::{ForwardRequest, ForwardResponse};
 use store::{
     BucketStateSource, DeleteParams, ForwardError, ForwardFuture, ForwardTransport, NewUpload,
-    NoPeers, ObjectMetadata, Preconditions, PutParams, SetConfig, Store, Versioning,
+    NoPeers, ObjectMetadata, Preconditions, PutParams, SetConfig, Store, StoreServices, Versioning,
 };
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -74,7 +74,11 @@ async fn start_node(
         reduced: geometry,
         membership: Epoch::default(),
     };
-    let store = Arc::new(Store::new(deployment, vec![set], leaseholders));
+    let services = StoreServices {
+        transport: leaseholders,
+        ..StoreServices::fixture()
+    };
+    let store = Arc::new(Store::new(deployment, vec![set], services));
     let config = ClusterStateConfig::single_node(
         as_dyn_drives(drives),
         ClusterSecret::generate().unwrap(),

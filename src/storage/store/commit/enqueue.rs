@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use drive::{ChangeId, QueueEntry, QueueEntryId, QueueEntryKind, QueueRead, RecordKey};
@@ -20,7 +19,7 @@ use crate::record::location::locate_record;
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
 use crate::set::backlog::encode_body;
-use crate::set::leaseholder::{Lease, NOT_LEASEHOLDER};
+use crate::set::leaseholder::Lease;
 
 /// The backlog of a target is full. No change was sequenced.
 pub(crate) const QUEUE_FULL: Error = Error::Unavailable(Cause::QueueFull);
@@ -145,11 +144,7 @@ impl ErasureSet {
                 prepared.set_seq(header.seq);
             }
             EntrySource::Change(source) => {
-                let backlog = &self.backlog;
-                if backlog.rules.get().is_none() && backlog.requires_rules.load(Ordering::Relaxed) {
-                    return Err(NOT_LEASEHOLDER);
-                }
-                let rules = backlog.rules_for(record_key.bucket());
+                let rules = self.backlog.rules_for(record_key.bucket());
                 if !rules.is_empty() {
                     let context = source.context();
                     let change = source.to_change(record_key, header, &context);

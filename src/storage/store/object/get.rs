@@ -65,7 +65,7 @@ impl ErasureSet {
             }
         };
         let metadata = ObjectMetadata::decode(&record.metadata)?;
-        if let Some(version_mac) = self.version_mac.get()
+        if let Some(version_mac) = &self.services.version_mac
             && version_mac::verify(version_mac, &header, &metadata).is_err()
         {
             tracing::error!(

@@ -215,7 +215,7 @@ impl ErasureSet {
     }
 
     pub(crate) fn majority_time(&self) -> Option<Timestamp> {
-        self.clock.get()?.majority_time()
+        self.services.clock.majority_time()
     }
 
     fn deny(&self) -> Error {

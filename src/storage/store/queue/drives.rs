@@ -107,7 +107,7 @@ pub(super) async fn list_entries(
         }
     }
     if !fenced.is_empty() {
-        set.transport.catch_up().await;
+        set.services.transport.catch_up().await;
     }
     for lease in leases.extract_if(.., |lease| fenced.contains(&lease.fence.slot)) {
         set.leaseholder.handle_fenced(lease);

@@ -130,7 +130,7 @@ impl DurableQueue {
     /// Describes an entry. The texts of a malformed one are empty.
     fn to_listed_entry(&self, id: &QueueEntryId, body: &Bytes) -> ListedQueueEntry {
         let described = decode_body(body).and_then(|(record_key, payload)| {
-            let mut rules = self.backlog.rules.get()?.iter();
+            let mut rules = self.backlog.rules.iter();
             let summary = rules.find_map(|it| it.summarize(TargetId(id.target), &payload))?;
             Some((
                 String::from_utf8_lossy(record_key.key()).into_owned(),

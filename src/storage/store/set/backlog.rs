@@ -7,8 +7,8 @@ mod owners;
 pub(crate) mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
 use drive::{QueueEntryId, RecordKey};
@@ -27,10 +27,8 @@ pub(crate) struct Backlog {
     pub(crate) state: Mutex<BacklogState>,
     /// Notified when a delivery may be able to start.
     pub(crate) wake: Notify,
-    /// Unset until the queue is in use.
-    pub(crate) rules: OnceLock<Vec<Arc<dyn QueueRules>>>,
-    /// Whether changes are rejected until `rules` is set.
-    pub(crate) requires_rules: AtomicBool,
+    /// Empty if the queue is not in use.
+    pub(crate) rules: Vec<Arc<dyn QueueRules>>,
     /// The number of grants that the sets have applied.
     pub(crate) grants: AtomicU64,
 }
@@ -58,13 +56,13 @@ struct SlotLoad {
 impl Backlog {
     /// Returns the rules that are interested in the changes of a bucket.
     pub(crate) fn rules_for(&self, bucket: BucketId) -> Vec<&dyn QueueRules> {
-        let rules = self.rules.get().into_iter().flatten().map(Arc::as_ref);
+        let rules = self.rules.iter().map(Arc::as_ref);
         rules.filter(|rules| rules.has_rules(bucket)).collect()
     }
 
     /// Returns the name of a target, or `None` if it has been removed.
     pub(crate) fn target_name(&self, target: TargetId) -> Option<String> {
-        let mut rules = self.rules.get().into_iter().flatten();
+        let mut rules = self.rules.iter();
         rules.find_map(|rules| rules.target_name(target))
     }
 
@@ -154,7 +152,7 @@ impl BacklogState {
 impl ErasureSet {
     /// Returns whether this process maintains queue entries on the drives.
     pub(crate) fn uses_queue(&self) -> bool {
-        self.backlog.rules.get().is_some()
+        !self.backlog.rules.is_empty()
     }
 }
 

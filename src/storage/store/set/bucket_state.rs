@@ -52,34 +52,31 @@ pub trait ClusterClock: Send + Sync + 'static {
 impl ErasureSet {
     /// Rejects a record that some node of the cluster may be unable to read.
     pub(crate) fn check_format_level(&self, record: &Record) -> Result<(), Error> {
-        let (level, source) = (record.format_level(), self.bucket_state.get());
-        match level <= FormatLevel::BASELINE || source.is_some_and(|it| level <= it.format_level())
-        {
-            true => Ok(()),
-            false => Err(Error::Unavailable(Cause::FormatLevelTooLow)),
+        let level = record.format_level();
+        if level > FormatLevel::BASELINE && level > self.services.bucket_state.format_level() {
+            return Err(Error::Unavailable(Cause::FormatLevelTooLow));
         }
+        Ok(())
     }
 
     /// Returns whether a key's bucket may have lost its versioning and object lock settings.
     pub(crate) fn predates_recovery(&self, loc: &KeyLocation) -> bool {
-        let source = self.bucket_state.get();
-        source.is_some_and(|it| it.predates_recovery(loc.record_key.bucket()))
+        self.services
+            .bucket_state
+            .predates_recovery(loc.record_key.bucket())
     }
 
     /// Returns the object lock configuration of a key's bucket.
     pub(crate) fn lock_config(&self, loc: &KeyLocation) -> Option<ObjectLockConfig> {
-        self.bucket_state
-            .get()?
+        self.services
+            .bucket_state
             .object_lock(loc.record_key.bucket())
     }
 
     /// Returns `bucket/key` for log lines.
     pub(crate) fn object_name(&self, record_key: &RecordKey) -> String {
         let id = record_key.bucket();
-        let bucket = self
-            .bucket_state
-            .get()
-            .and_then(|source| source.bucket_name(id));
+        let bucket = self.services.bucket_state.bucket_name(id);
         let bucket = bucket.unwrap_or_else(|| format!("(deleted bucket {})", id.as_u64()));
         let key = String::from_utf8_lossy(record_key.key());
         match record_key.space() {
@@ -90,12 +87,10 @@ impl ErasureSet {
 
     /// Returns whether a key keeps no versions although its bucket has versioning enabled.
     pub(crate) fn is_excluded_from_versioning(&self, loc: &KeyLocation) -> bool {
-        let source = self.bucket_state.get();
-        let (bucket, key) = (
-            loc.record_key.bucket(),
-            String::from_utf8_lossy(loc.record_key.key()),
-        );
-        source.is_some_and(|source| source.is_excluded_from_versioning(bucket, &key))
+        let key = String::from_utf8_lossy(loc.record_key.key());
+        self.services
+            .bucket_state
+            .is_excluded_from_versioning(loc.record_key.bucket(), &key)
     }
 
     /// Returns the versioning state that applies to a change. The caller must hold the key's lock.
@@ -108,19 +103,13 @@ impl ErasureSet {
         lease: Lease,
         requested: Versioning,
     ) -> Result<Versioning, Error> {
-        match self.bucket_state.get() {
-            Some(source) => {
-                let current = source.versioning(loc.record_key.bucket(), lease.epoch);
-                let current = match current.ok_or(BUCKET_DELETED)? {
-                    // Not `Off`, because the key may have versions from before its exclusion.
-                    Versioning::Enabled if self.is_excluded_from_versioning(loc) => {
-                        Versioning::Suspended
-                    }
-                    current => current,
-                };
-                Ok(current.max(requested))
-            }
-            None => Ok(requested),
-        }
+        let source = &self.services.bucket_state;
+        let current = source.versioning(loc.record_key.bucket(), lease.epoch);
+        let current = match current.ok_or(BUCKET_DELETED)? {
+            // Not `Off`, because the key may have versions from before its exclusion.
+            Versioning::Enabled if self.is_excluded_from_versioning(loc) => Versioning::Suspended,
+            current => current,
+        };
+        Ok(current.max(requested))
     }
 }

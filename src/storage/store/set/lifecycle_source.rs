@@ -58,7 +58,7 @@ impl ErasureSet {
         &self,
         loc: &KeyLocation,
     ) -> Option<&Arc<dyn LifecycleSource>> {
-        let source = self.lifecycle.get()?;
+        let source = &self.services.lifecycle;
         source
             .has_replication(loc.record_key.bucket())
             .then_some(source)

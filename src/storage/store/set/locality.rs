@@ -8,21 +8,20 @@ use quorum::DriveMask;
 use types::{DataLocation, Geometry, NodeId, RecordKind};
 
 use crate::record::location::KeyLocation;
-use crate::set::ErasureSet;
+use crate::set::{ErasureSet, SetConfig};
 
 /// The largest stored size in bytes at which an object gets no more data shards than the read
 /// quorum has drives: 8 KiB and an authentication tag. Such shards are about as large as the record
 /// that accompanies each of them, so that fewer data shards cost little space.
 const TINY_OBJECT_MAX: u64 = (8 << 10) + 16;
 
-impl ErasureSet {
-    /// Enables the preference for the drives of `node`.
-    pub(crate) fn set_local_node(&self, node: NodeId) {
-        let is_local = |index: &usize| self.drive_nodes.get(*index).is_none_or(|it| *it == node);
-        let local = (0..self.len()).filter(is_local).collect();
-        self.local_drives.get_or_init(|| local);
-    }
+/// Returns the drives of a set that are on `node`.
+pub(super) fn drives_of(node: NodeId, config: &SetConfig) -> DriveMask {
+    let is_local = |index: &usize| config.nodes.get(*index).is_none_or(|owner| *owner == node);
+    (0..config.drives.len()).filter(is_local).collect()
+}
 
+impl ErasureSet {
     /// Returns the geometry of a new object of `size` bytes, given that of its storage class.
     pub(crate) fn geometry_for_size(&self, geometry: Geometry, size: u64) -> Geometry {
         // Without parity, a record needs all drives, which more parity would silently change.
@@ -37,7 +36,7 @@ impl ErasureSet {
     /// by node. Otherwise they are in shard order, which avoids reconstruction.
     pub(crate) fn lookup_order(&self, loc: &KeyLocation) -> Vec<usize> {
         let by_shard = loc.drives_in_shard_order(self.standard);
-        let Some(local) = self.local_drives.get() else {
+        let Some(local) = self.local_drives else {
             return by_shard;
         };
         let node_of = |drive_index: &usize| {
@@ -46,7 +45,7 @@ impl ErasureSet {
         };
         let mut order = Vec::with_capacity(by_shard.len());
         let mut added = DriveMask::NONE;
-        for node in std::iter::once(*local).chain(by_shard.iter().filter_map(node_of)) {
+        for node in std::iter::once(local).chain(by_shard.iter().filter_map(node_of)) {
             let new = node.without(added);
             if !new.is_empty() {
                 order.extend(by_shard.iter().filter(|index| new.contains(**index)));
@@ -58,21 +57,21 @@ impl ErasureSet {
 
     /// Returns all drive indices, starting with those of this node.
     pub(crate) fn local_drives_first(&self) -> Vec<usize> {
-        let local = self.local_drives.get().copied().unwrap_or(DriveMask::NONE);
+        let local = self.local_drives.unwrap_or(DriveMask::NONE);
         let remote = DriveMask::all(self.len()).without(local);
         local.iter().chain(remote.iter()).collect()
     }
 
     /// Returns whether some drives are known to be on other nodes.
     pub(crate) fn has_remote_drives(&self) -> bool {
-        let local = self.local_drives.get();
-        local.is_some_and(|local| local.len() < self.len())
+        self.local_drives
+            .is_some_and(|local| local.len() < self.len())
     }
 
     /// Returns whether a drive is known to be on this node.
     pub(crate) fn is_local(&self, drive_index: usize) -> bool {
-        let local = self.local_drives.get();
-        local.is_some_and(|local| local.contains(drive_index))
+        self.local_drives
+            .is_some_and(|local| local.contains(drive_index))
     }
 
     /// Returns how many drives a lookup needs if they all respond like one that returned `records`.

@@ -207,7 +207,9 @@ impl ErasureSet {
             let block_layout = BlockLayout::aligned(geometry, len, offset);
             let buffer = match slow {
                 true => Buffer::unpooled(block_layout.buffer_len()),
-                false => Buffer::pooled(&self.buffers, block_layout.buffer_len()).await?,
+                false => {
+                    Buffer::pooled(&self.services.upload_pool, block_layout.buffer_len()).await?
+                }
             };
             let started = Instant::now();
             let mut block = Block::new(buffer, block_layout);

@@ -42,7 +42,7 @@ impl Store {
             let request: ForwardRequest = ForwardedRequest::Drain(bucket).to_proto();
             loop {
                 let local = self.drain_local(bucket).await?;
-                let remote = self.transport.broadcast(request.clone()).await;
+                let remote = self.services.transport.broadcast(request.clone()).await;
                 let drained = remote.into_iter().try_fold(local, |drained, response| {
                     match decode_response(response.ok()?) {
                         Ok(ForwardedResponse::Drained(slots)) => Some(drained.or(slots)),

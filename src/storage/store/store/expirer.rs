@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use futures_util::stream::{self, StreamExt, TryStreamExt};
+use futures_util::stream;
+use futures_util::stream::{StreamExt, TryStreamExt};
 use lifecycle::{ActionKind, Clock, DayLength, Rules};
 use types::{BucketId, ObjectKey, RecordHeader, SequenceNumber, Slot, VersionId};
 
@@ -15,7 +16,6 @@ use crate::list::versions::list_histories;
 use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::messages::{ForwardedResponse, KeyOp};
 use crate::protocol::write::Versioning;
-use crate::set::lifecycle_source::LifecycleSource;
 use crate::set::{DriveResponses, ErasureSet};
 use crate::store::Store;
 use crate::store::multipart::listing::UploadsRequest;
@@ -125,17 +125,9 @@ pub struct DueAction {
 }
 
 impl<'a> Expirer<'a> {
-    /// Lets this process apply lifecycle rules. Call it once, before uploads are expired.
-    pub fn set_source(self, source: &Arc<dyn LifecycleSource>) {
-        for set in &self.store.sets {
-            set.lifecycle.get_or_init(|| Arc::clone(source));
-        }
-    }
-
     /// Returns the length of the days in which rules are expressed.
     pub fn day(self) -> DayLength {
-        let source = self.store.sets.first().and_then(|set| set.lifecycle.get());
-        source.map_or_else(DayLength::default, |source| source.day())
+        self.store.services.lifecycle.day()
     }
 
     /// Returns the time for evaluating rules: one that the clocks of most nodes have reached.

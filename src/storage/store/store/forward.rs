@@ -82,7 +82,7 @@ impl ErasureSet {
     }
 
     async fn forward(&self, slot: Slot, request: ForwardRequest) -> ForwardResult {
-        match self.transport.send(slot, request).await {
+        match self.services.transport.send(slot, request).await {
             Ok(response) => decode_response(response),
             Err(ForwardError::NotExecuted(reason)) => {
                 tracing::debug!(

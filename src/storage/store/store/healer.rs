@@ -239,6 +239,7 @@ impl<'a> Healer<'a> {
             let mut coverages = self.store.scan_coverage.valid(&self.store.sets);
             for response in self
                 .store
+                .services
                 .transport
                 .broadcast(ForwardedRequest::GetScanCoverage.to_proto())
                 .await
@@ -269,7 +270,7 @@ impl<'a> Healer<'a> {
         Box::pin(async move {
             let mut record_keys = BTreeSet::from_iter(self.local_unhealed_keys(&start));
             let request = ForwardedRequest::ListUnhealedKeys(start.into()).to_proto();
-            for response in self.store.transport.broadcast(request).await {
+            for response in self.store.services.transport.broadcast(request).await {
                 let response = response.ok().map(decode_response);
                 let Some(Ok(ForwardedResponse::UnhealedKeys(remote))) = response else {
                     return Err(Error::Unavailable(Cause::DamageReportMissing));

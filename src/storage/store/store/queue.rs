@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join};
@@ -14,8 +13,7 @@ use crate::error::{Cause, Error};
 use crate::protocol::codec::decode_response;
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse};
 use crate::protocol::queue::{
-    QueueAction, QueueConsumer, QueueProgress, QueueReport, QueueRules, QueueSelection, TargetId,
-    TargetStats,
+    QueueAction, QueueConsumer, QueueProgress, QueueReport, QueueSelection, TargetId, TargetStats,
 };
 use crate::record::location::SlotMask;
 use crate::store::Store;
@@ -35,19 +33,6 @@ pub struct Queue<'a> {
 }
 
 impl<'a> Queue<'a> {
-    /// Makes this process reject changes to objects until [`Self::set_rules`] is called. Other
-    /// nodes retry them for a few seconds.
-    pub fn require_rules(self) {
-        let backlog = &self.store.queue.backlog;
-        backlog.requires_rules.store(true, Ordering::Relaxed);
-    }
-
-    /// Sets the rules that select the entries of each change. Call it once, before the first heal
-    /// scan: only then does a rebuild copy entries.
-    pub fn set_rules(self, rules: Vec<Arc<dyn QueueRules>>) {
-        self.store.queue.backlog.rules.get_or_init(|| rules);
-    }
-
     /// Returns the task that loads, delivers and removes entries. It runs until it is dropped,
     /// which also drops the consumers.
     pub fn run(self) -> BoxFuture<'static, ()> {
@@ -212,7 +197,12 @@ impl<'a> Queue<'a> {
 
     /// Sends a request to all other live nodes, and returns the successful responses.
     async fn broadcast(self, request: ForwardedRequest) -> Vec<ForwardedResponse> {
-        let responses = self.store.transport.broadcast(request.to_proto()).await;
+        let responses = self
+            .store
+            .services
+            .transport
+            .broadcast(request.to_proto())
+            .await;
         let responses = responses.into_iter().flatten();
         responses
             .filter_map(|it| decode_response(it).ok())

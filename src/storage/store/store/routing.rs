@@ -64,7 +64,7 @@ impl Store {
     /// Waits until all committed grants and admissions are applied, and returns `false` on timeout.
     /// See [`ForwardTransport::catch_up`](crate::ForwardTransport::catch_up).
     pub fn catch_up(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async move { self.transport.catch_up().await })
+        Box::pin(async move { self.services.transport.catch_up().await })
     }
 
     /// Converts a global set ID into the local set index.
@@ -259,7 +259,7 @@ impl Store {
             match self.confirm_fences(&fences).await {
                 Ok(()) if is_one_way && self.pools.is_current(&map) => return Err(absent),
                 Ok(()) => raised = current,
-                Err(FENCED) => drop(self.transport.catch_up().await),
+                Err(FENCED) => drop(self.services.transport.catch_up().await),
                 Err(error) => return Err(error),
             }
         }
@@ -293,7 +293,7 @@ impl Store {
     /// each slot's fence on the drives.
     async fn confirm_pool_map(&self) -> Result<(), Error> {
         if self.pools.is_single()
-            || timeout(CATCH_UP_TIMEOUT, self.transport.catch_up()).await == Ok(true)
+            || timeout(CATCH_UP_TIMEOUT, self.services.transport.catch_up()).await == Ok(true)
         {
             return Ok(());
         }
@@ -310,7 +310,7 @@ impl Store {
     }
 
     async fn confirm_fences(&self, fences: &[(&Arc<ErasureSet>, Fence)]) -> Result<(), Error> {
-        if self.pools.is_single() || self.transport.is_standalone() {
+        if self.pools.is_single() || self.services.transport.is_standalone() {
             return Ok(());
         }
         for batch in fences.chunks(FENCE_CONCURRENCY) {

@@ -203,7 +203,7 @@ impl DriveDiscovery {
                 *entry = Arc::new(DriveHandle::new_offline(
                     endpoint.clone(),
                     identity,
-                    "not found",
+                    &topology.traces,
                 ));
             }
         }

@@ -282,6 +282,7 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
         added: topology.added.clone(),
         dir_policy: topology.dir_policy,
         options: topology.options.clone(),
+        traces: Arc::clone(&topology.traces),
     });
     let before = fixture.status(index.into());
     assert_eq!(fixture.probe(index.into()).await, before);

@@ -14,7 +14,7 @@ use crypto::VersionMac;
 use drive::{Drive, Fault, MemoryDrive, Status};
 use maintenance::{Maintenance, MaintenanceConfig, StoreSync};
 use placement::LeaseholderId;
-use store::{SetConfig, Store};
+use store::{SetConfig, Store, StoreServices};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -107,11 +107,16 @@ impl Node {
             synced_index,
         };
         let configs = sets.iter().map(config).collect();
-        let store = Arc::new(Store::new(deployment(), configs, Arc::new(forwarder)));
-        store.set_local_node(NodeId::new(local.node as u64));
-        store.set_version_mac(VersionMac::new(cluster_state.keyring_root()));
-        store.set_bucket_state_source(maintenance::ClusterBucketState::new(&cluster_state));
-        store.set_clock(SimClock::new(world, local));
+        let services = StoreServices {
+            transport: Arc::new(forwarder),
+            local_node: Some(NodeId::new(local.node as u64)),
+            version_mac: Some(VersionMac::new(cluster_state.keyring_root())),
+            bucket_state: Arc::new(maintenance::ClusterBucketState::new(&cluster_state)),
+            clock: Arc::new(SimClock::new(world, local)),
+            queue_rules: Vec::from_iter(world.plan.queue.then(|| Arc::clone(&world.queue) as _)),
+            ..StoreServices::fixture()
+        };
+        let store = Arc::new(Store::new(deployment(), configs, services));
         store.set_slot_pools(&maintenance::slot_owners(&cluster_state.view().pools));
         let (node, start) = leaseholder_id(world, local);
         let sync = StoreSync::new(node, start).run(

@@ -152,7 +152,6 @@ impl QueueConsumer for SimTarget {
 
 /// Connects a store to the targets, and returns the task of its queue.
 pub(crate) fn start(world: &World, local: Process, store: &Store) -> BoxFuture<'static, ()> {
-    store.queue().set_rules(vec![Arc::clone(&world.queue) as _]);
     for id in [UNRELIABLE, DOWN] {
         let target = SimTarget {
             id,

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use drive::{Discard, Drive, Fault, Fence, MemoryDrive};
 use store::{
-    Cause, DamageKind, DamagedVersion, Error, EtagPattern, HealDepth, NoPeers, Preconditions,
-    PutParams, Resolution, SlotPool, Store, UploadsRequest, Versioning, VersionsRequest,
+    Cause, DamageKind, DamagedVersion, Error, EtagPattern, HealDepth, Preconditions, PutParams,
+    Resolution, SlotPool, Store, StoreServices, UploadsRequest, Versioning, VersionsRequest,
 };
 use types::{ByteRange, Epoch, Geometry, Timestamp, VersionId};
 
@@ -124,7 +124,7 @@ async fn version_count(store: &Store) -> usize {
 /// Moves everything to a new pool, and returns a store that uses only that pool.
 async fn decommission(old: &Fixture) -> Store {
     let sets = vec![old.set_config(0), Fixture::new(2, 1).set_config(1)];
-    let store = Store::new(deployment(), sets, Arc::new(NoPeers));
+    let store = Store::new(deployment(), sets, StoreServices::fixture());
     store.set_slot_pools(
         &[SlotPool {
             pool: 1,

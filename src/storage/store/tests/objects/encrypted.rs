@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use crypto::{DataKey, EncryptedPart, Envelope, EnvelopeKind, KeyEncryptionKey, Salt, VersionMac};
 use drive::Fault;
-use store::{Body, Error, NewUpload, ObjectMetadata, PutParams, Store, Versioning};
+use store::{Body, Error, NewUpload, ObjectMetadata, PutParams, Store, StoreServices, Versioning};
 use types::{RecordHeader, StorageClass, VersionId};
 
 use crate::fixture::{
@@ -63,10 +63,17 @@ async fn put(store: &Store, versioning: Versioning, envelope: &Envelope) -> Vers
         .version
 }
 
+fn with_mac() -> StoreServices {
+    StoreServices {
+        version_mac: Some(VersionMac::new(&ROOT)),
+        ..StoreServices::fixture()
+    }
+}
+
 #[tokio::test]
 async fn rewrap_fails_if_object_was_overwritten() {
-    let (store, key) = (Fixture::new(2, 2).store(1), key("k"));
-    store.set_version_mac(VersionMac::new(&ROOT));
+    let store = Fixture::new(2, 2).store_with(1, with_mac());
+    let key = key("k");
     let rewrap = async |old, new| {
         store
             .rewrap(bucket(), &key, VersionId::Null, &old, &new)
@@ -140,9 +147,10 @@ async fn upload_rewrap_recovers_interrupted_completion() {
 
 #[tokio::test]
 async fn mac_covers_version_id_size_and_segments() {
-    let (store, envelope) = (Fixture::new(2, 2).store(1), envelope(1, 1));
-    let without_mac = put(&store, Versioning::Enabled, &envelope).await;
-    store.set_version_mac(VersionMac::new(&ROOT));
+    let fixture = Fixture::new(2, 2);
+    let envelope = envelope(1, 1);
+    let without_mac = put(&fixture.store(1), Versioning::Enabled, &envelope).await;
+    let store = fixture.store_with(2, with_mac());
     assert_eq!(
         store.find(bucket(), &key("k"), None).await.err(),
         Some(Error::Damaged)

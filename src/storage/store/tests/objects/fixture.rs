@@ -8,8 +8,8 @@ use drive::{Drive, Fault, Identity, MemoryDrive, RecordKey, RecordsRequest, Vers
 use futures_util::StreamExt;
 use store::{
     Body, DeleteOutput, DeleteParams, Error, EtagPattern, ForwardTransport, ListPage, ListRequest,
-    NoPeers, ObjectMetadata, Preconditions, PutOutput, PutParams, SetConfig, Store, StoredVersion,
-    Versioning, WriteError,
+    ObjectMetadata, Preconditions, PutOutput, PutParams, SetConfig, Store, StoreServices,
+    StoredVersion, Versioning, WriteError,
 };
 use types::{
     BucketId, ByteRange, DataId, DeploymentId, DriveId, Epoch, Geometry, NodeId, ObjectKey,
@@ -150,18 +150,19 @@ impl Fixture {
 
     /// Starts a store that holds every slot at `epoch`.
     pub(crate) fn store(&self, epoch: u64) -> Arc<Store> {
-        let store = self.store_without_leases(Arc::new(NoPeers));
+        self.store_with(epoch, StoreServices::fixture())
+    }
+
+    /// Like [`Self::store`], with other services.
+    pub(crate) fn store_with(&self, epoch: u64, services: StoreServices) -> Arc<Store> {
+        let store = self.store_without_leases(services);
         grant(&store, epoch);
         store
     }
 
     /// Starts a store that holds no slot.
-    pub(crate) fn store_without_leases(&self, transport: Arc<dyn ForwardTransport>) -> Arc<Store> {
-        Arc::new(Store::new(
-            deployment(),
-            vec![self.set_config(0)],
-            transport,
-        ))
+    pub(crate) fn store_without_leases(&self, services: StoreServices) -> Arc<Store> {
+        Arc::new(Store::new(deployment(), vec![self.set_config(0)], services))
     }
 
     /// Returns the configuration of this set as a member of `pool`.
@@ -182,6 +183,13 @@ impl Fixture {
 
     pub(crate) fn crash(&self) {
         self.drives.iter().for_each(MemoryDrive::crash);
+    }
+}
+
+pub(crate) fn with_transport(transport: Arc<dyn ForwardTransport>) -> StoreServices {
+    StoreServices {
+        transport,
+        ..StoreServices::fixture()
     }
 }
 

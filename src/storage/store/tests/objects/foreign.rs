@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use drive::{Commit, Drive, Fault, Fence, Record};
 use store::{
-    DeleteParams, Error, ForeignMetadata, ForeignRemoval, ForeignVersion, ListedVersion, NoPeers,
-    ObjectMetadata, Preconditions, PutParams, SetConfig, Store, Versioning, VersionsRequest,
+    DeleteParams, Error, ForeignMetadata, ForeignRemoval, ForeignVersion, ListedVersion,
+    ObjectMetadata, Preconditions, PutParams, SetConfig, Store, StoreServices, Versioning,
+    VersionsRequest,
 };
 use types::{
     ChangeTimes, DefaultRetention, DeploymentId, Etag, ForeignOrigin, NanoTimestamp, ObjectLock,
@@ -239,7 +240,7 @@ async fn deployments_issue_different_ids_and_accept_their_own_back() {
         deployment,
         ..other.set_config(0)
     }];
-    let other = Store::new(deployment, sets, Arc::new(NoPeers));
+    let other = Store::new(deployment, sets, StoreServices::fixture());
     grant(&other, 1);
     let params = PutParams {
         versioning: Versioning::Enabled,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drive::FormatLevel;
 use store::{
-    Body, BucketStateSource, Cause, Error, HealDepth, NoPeers, ObjectMetadata, SlotPool, Store,
-    Versioning, WriteError,
+    Body, BucketStateSource, Cause, Error, HealDepth, ObjectMetadata, SlotPool, Store,
+    StoreServices, Versioning, WriteError,
 };
 use types::{BucketId, Epoch, ObjectLockConfig};
 
@@ -16,7 +16,7 @@ use crate::fixture::{
     list_keys, put_params, quiesce,
 };
 
-pub(crate) struct ClusterAt(pub(crate) FormatLevel);
+struct ClusterAt(FormatLevel);
 
 impl BucketStateSource for ClusterAt {
     fn versioning(&self, _: BucketId, _: Epoch) -> Option<Versioning> {
@@ -54,8 +54,12 @@ impl Body for NewerBody {
 }
 
 async fn put_newer(fixture: &Fixture, level: FormatLevel, size: usize) -> Result<(), Error> {
-    let (store, mut body) = (fixture.store(1), NewerBody(content(size, 1).into()));
-    store.set_bucket_state_source(ClusterAt(level));
+    let services = StoreServices {
+        bucket_state: Arc::new(ClusterAt(level)),
+        ..StoreServices::fixture()
+    };
+    let store = fixture.store_with(1, services);
+    let mut body = NewerBody(content(size, 1).into());
     let (key, params) = (key("k"), put_params(size));
     let result = store.put(bucket(), &key, &params, &mut body).await;
     quiesce().await;
@@ -80,7 +84,7 @@ async fn too_new_version_is_listed_but_not_served_changed_or_reported_lost() {
             .unwrap();
         let before = headers(&fixture.drives[0], "k").await;
         let sets = vec![fixture.set_config(0), other_pool.set_config(1)];
-        let store = Store::new(deployment(), sets, Arc::new(NoPeers));
+        let store = Store::new(deployment(), sets, StoreServices::fixture());
         grant(&store, 2);
         assert_eq!(get(&store, "k").await.err(), too_new);
         let tagged = store.set_tags(bucket(), &key, None, Vec::new(), None).await;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Fault, MemoryDrive};
-use store::{Error, HealDepth, NoPeers, ScanStats, Store, Versioning};
+use store::{Error, HealDepth, ScanStats, Store, StoreServices, Versioning};
 use types::Epoch;
 
 use crate::fixture::{
@@ -144,7 +144,7 @@ async fn rebuild_finishes_a_busy_key_although_a_drive_is_slow() {
     let mut set = fixture.set_config(0);
     let delay = Duration::from_millis(1_200);
     set.drives[3] = Arc::new(HookedDrive::with_read_delay(&fixture.drives[3], delay));
-    let store = Store::new(deployment(), vec![set], Arc::new(NoPeers));
+    let store = Store::new(deployment(), vec![set], StoreServices::fixture());
     grant(&store, 1);
     let mut params = put_params(1);
     params.versioning = Versioning::Enabled;
@@ -670,7 +670,7 @@ async fn scrub_resumes_from_position() {
 #[tokio::test(start_paused = true)]
 async fn granted_slot_is_degraded_until_scanned() {
     let fixture = Fixture::new(2, 2);
-    let store = fixture.store_without_leases(Arc::new(NoPeers));
+    let store = fixture.store_without_leases(StoreServices::fixture());
     assert!(run_scan(&store, HealDepth::Records).await.is_healed());
     for epoch in [1, 2] {
         grant(&store, epoch);

@@ -14,7 +14,7 @@ use drive::{
 };
 use parking_lot::Mutex;
 use store::{
-    DeleteParams, Error, EtagPattern, NoPeers, Preconditions, SetConfig, Store, Versioning,
+    DeleteParams, Error, EtagPattern, Preconditions, SetConfig, Store, StoreServices, Versioning,
 };
 use types::{DataId, Epoch};
 
@@ -164,7 +164,7 @@ impl Case {
             reduced: fixture.geometry,
             membership: Epoch::default(),
         };
-        let store = Store::new(deployment(), vec![config], Arc::new(NoPeers));
+        let store = Store::new(deployment(), vec![config], StoreServices::fixture());
         grant(&store, 1);
         Self {
             store: Arc::new(store),
@@ -312,7 +312,7 @@ async fn response_from_rebuilding_drive_does_not_count_after_rebuild_ends() {
         reduced: fixture.geometry,
         membership: Epoch::default(),
     };
-    let reader = Store::new(deployment(), vec![config], Arc::new(NoPeers));
+    let reader = Store::new(deployment(), vec![config], StoreServices::fixture());
     let drives = fixture.drives.clone();
     let only_last = move || {
         drives[3].clear_fault(Fault::Offline);
@@ -339,7 +339,7 @@ async fn response_from_rebuilding_drive_does_not_count_after_rebuild_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn single_node_retries_a_write_until_its_lease_is_renewed() {
-    let store = Fixture::new(2, 2).store_without_leases(Arc::new(NoPeers));
+    let store = Fixture::new(2, 2).store_without_leases(StoreServices::fixture());
     let renew = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
         grant(&store, 1);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drive::{Fault, MemoryDrive};
 use futures_util::StreamExt;
-use store::Store;
+use store::{Store, StoreServices};
 use types::{ByteRange, NodeId};
 
 use crate::fixture::{Fixture, content, delete, find, get, put, quiesce, read_range};
@@ -15,8 +15,7 @@ fn cluster() -> (Fixture, Arc<Store>) {
         nodes: (0..16).map(|drive| NodeId::new(drive % 4)).collect(),
         ..Fixture::new(12, 4)
     };
-    let store = fixture.store(1);
-    store.set_local_node(NodeId::new(0));
+    let store = fixture.store_with(1, on_first_node());
     (fixture, store)
 }
 
@@ -32,6 +31,13 @@ async fn reads_of(fixture: &Fixture, lookup: impl Future<Output = ()>) -> (u64, 
     let mut reads = (0..4).map(|index| count(index) - before[index]);
     let local = reads.next().unwrap();
     (local, reads.filter(|reads| *reads > 0).collect())
+}
+
+fn on_first_node() -> StoreServices {
+    StoreServices {
+        local_node: Some(NodeId::new(0)),
+        ..StoreServices::fixture()
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,8 +67,7 @@ async fn single_node_reads_each_inline_shard_once_and_keeps_its_geometry() {
         nodes: vec![NodeId::new(0); 16],
         ..Fixture::new(12, 4)
     };
-    let (store, bytes) = (fixture.store(1), content(4096, 1));
-    store.set_local_node(NodeId::new(0));
+    let (store, bytes) = (fixture.store_with(1, on_first_node()), content(4096, 1));
     put(&store, "k", &bytes).await;
     quiesce().await;
     let lookup = async { assert!(get(&store, "k").await.unwrap() == bytes) };

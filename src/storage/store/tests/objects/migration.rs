@@ -8,8 +8,8 @@ use std::time::Duration;
 use drive::{Fault, MemoryDrive};
 use quorum::ProtocolRule;
 use store::{
-    Error, EtagPattern, HealDepth, ListRequest, ListedVersion, NoPeers, Preconditions, PutParams,
-    SlotPool, Store, UploadsRequest, Versioning, VersionsRequest,
+    Error, EtagPattern, HealDepth, ListRequest, ListedVersion, Preconditions, PutParams, SlotPool,
+    Store, StoreServices, UploadsRequest, Versioning, VersionsRequest,
 };
 use tokio::sync::Notify;
 use types::{RecordKind, VersionId};
@@ -52,7 +52,7 @@ impl TwoPools {
 
     fn store(&self, epoch: u64, slot_pools: &[SlotPool]) -> Store {
         let sets = vec![self.old.set_config(0), self.new.set_config(1)];
-        let store = Store::new(deployment(), sets, Arc::new(NoPeers));
+        let store = Store::new(deployment(), sets, StoreServices::fixture());
         store.set_slot_pools(slot_pools);
         grant(&store, epoch);
         store
@@ -63,7 +63,7 @@ impl TwoPools {
         let write_budget = Arc::new(AtomicUsize::new(commits));
         let sets = [(&self.old, 0), (&self.new, 1)];
         let sets = sets.map(|(fixture, pool)| crashing_set(fixture, pool, &write_budget, &[]));
-        let store = Store::new(deployment(), sets.into(), Arc::new(NoPeers));
+        let store = Store::new(deployment(), sets.into(), StoreServices::fixture());
         store.set_slot_pools(slot_pools);
         grant(&store, epoch);
         store
@@ -653,7 +653,7 @@ async fn run_interrupted_migration(
         crashing_set(&pools.old, 0, &write_budget, late_old),
         crashing_set(&pools.new, 1, &write_budget, late_new),
     ];
-    let store = Store::new(deployment(), sets, Arc::new(NoPeers));
+    let store = Store::new(deployment(), sets, StoreServices::fixture());
     store.set_slot_pools(&all_slots_in(1, Some(0)));
     grant(&store, 2);
     let stats = store.migrator().run_pass(&|| true).await;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use drive::Fault;
 use store::{
-    Error, EtagPattern, HealDepth, ListRequest, Preconditions, PutParams, Store, Versioning,
-    VersionsRequest,
+    Error, EtagPattern, HealDepth, ListRequest, Preconditions, PutParams, QueueRules, Store,
+    StoreServices, Versioning, VersionsRequest,
 };
 use tokio::time::{Instant, sleep};
 use types::{Epoch, Slot, VersionId};
@@ -33,9 +33,19 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     pub(crate) fn new(data: u8, parity: u8) -> Self {
+        Self::with_queue_rules(data, parity, &[])
+    }
+
+    pub(crate) fn with_queue_rules(data: u8, parity: u8, rules: &[Arc<dyn QueueRules>]) -> Self {
         let (fixture, network) = (Fixture::new(data, parity), Network::new());
         let stores: Vec<_> = (0..NODES)
-            .map(|node| fixture.store_without_leases(network.transport(node)))
+            .map(|node| {
+                fixture.store_without_leases(StoreServices {
+                    transport: network.transport(node),
+                    queue_rules: rules.to_vec(),
+                    ..StoreServices::fixture()
+                })
+            })
             .collect();
         network.connect(&stores);
         let nodes = Self {

@@ -7,7 +7,7 @@ use drive::{FormatLevel, RecordKey};
 use parking_lot::Mutex;
 use store::{
     BucketStateSource, Cause, ClusterClock, DeleteParams, Error, EtagPattern, Preconditions,
-    PutParams, Resolution, RetentionChange, Store, Versioning,
+    PutParams, Resolution, RetentionChange, Store, StoreServices, Versioning,
 };
 use types::{
     BucketId, DefaultRetention, Epoch, ObjectLockConfig, RecordHeader, Retention, RetentionMode,
@@ -44,10 +44,12 @@ impl Cluster {
             time: Some(day(10)),
             is_restored: false,
         })));
-        let store = fixture.store(1);
-        store.set_bucket_state_source(cluster.clone());
-        store.set_clock(cluster.clone());
-        (cluster, store)
+        let services = StoreServices {
+            bucket_state: Arc::new(cluster.clone()),
+            clock: Arc::new(cluster.clone()),
+            ..StoreServices::fixture()
+        };
+        (cluster, fixture.store_with(1, services))
     }
 
     pub(crate) fn enable_lock(&self, default_retention: Option<DefaultRetention>) {

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use drive::Fault;
 use store::{
-    Error, HealDepth, ListRequest, ListedUpload, NoPeers, SlotPool, Store, UploadsRequest,
-    Versioning, VersionsRequest,
+    Error, HealDepth, ListRequest, ListedUpload, NoPeers, SlotPool, Store, StoreServices,
+    UploadsRequest, Versioning, VersionsRequest,
 };
 use types::{Slot, VersionId};
 
 use crate::fixture::{
     Fixture, bucket, content, delete, delete_version, deployment, flip_bit, get, get_version,
     grant, headers, list_keys, list_request, put, put_if_absent, put_params, quiesce, record_id,
-    slot_of, try_put,
+    slot_of, try_put, with_transport,
 };
 use crate::heal_scan::run_scan;
 use crate::network::Network;
@@ -44,7 +44,7 @@ impl Pools {
     fn store_without_leases(&self, transport: Arc<dyn store::ForwardTransport>) -> Arc<Store> {
         let [one, two, three] = &self.0;
         let sets = vec![one.set_config(0), two.set_config(1), three.set_config(1)];
-        let store = Store::new(deployment(), sets, transport);
+        let store = Store::new(deployment(), sets, with_transport(transport));
         store.set_slot_pools(&slot_pools());
         Arc::new(store)
     }
@@ -121,7 +121,7 @@ async fn listing_fails_on_node_that_lacks_pool_in_use() {
     let store = Store::new(
         deployment(),
         vec![pools.0[0].set_config(0)],
-        Arc::new(NoPeers),
+        StoreServices::fixture(),
     );
     grant(&store, 1);
     let request = list_request("", None, 7);
@@ -342,7 +342,7 @@ async fn nodes_with_different_pools_agree_on_set_ids() {
     let (pools, network) = (Pools::new(), Network::new());
     let [_, two, three] = &pools.0;
     let sets = vec![two.set_config(1), three.set_config(1)];
-    let partial = Store::new(deployment(), sets, network.transport(1));
+    let partial = Store::new(deployment(), sets, with_transport(network.transport(1)));
     let stores = vec![
         pools.store_without_leases(network.transport(0)),
         Arc::new(partial),

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drive::{Drive, Fault, Fence, FormatLevel, MemoryDrive, QueueWrite};
+use drive::{Drive, Fault, Fence, MemoryDrive, QueueWrite};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use store::{
     BacklogLimit, Cause, Change, CurrentVersion, DeliveryLimits, DeliveryOutcome, Error,
-    EventContext, HealDepth, NewEntry, NoPeers, PayloadSummary, PutParams, QueueAction,
-    QueueConsumer, QueueReport, QueueRules, QueueSelection, QueuedEntry, Store, TargetId,
+    EventContext, HealDepth, NewEntry, PayloadSummary, PutParams, QueueAction, QueueConsumer,
+    QueueReport, QueueRules, QueueSelection, QueuedEntry, Store, StoreServices, TargetId,
     TargetStats, Versioning, WhenFull,
 };
 use tokio::task::JoinSet;
@@ -22,7 +22,6 @@ use crate::fixture::{
     Fixture, bucket, content, delete, delete_version, deployment, find, get, grant, key, put,
     put_params, quiesce, slot_of, try_put,
 };
-use crate::format_level::ClusterAt;
 use crate::heal_scan::run_scan;
 use crate::migration::all_slots_in;
 use crate::network::RequestOutcome;
@@ -192,10 +191,22 @@ impl Deref for Process {
     }
 }
 
-fn start(store: Arc<Store>, targets: &[&Arc<Target>]) -> Process {
-    store.set_bucket_state_source(ClusterAt(FormatLevel::BASELINE));
+fn services(targets: &[&Arc<Target>]) -> StoreServices {
+    StoreServices {
+        queue_rules: targets
+            .iter()
+            .map(|target| Arc::clone(target) as _)
+            .collect(),
+        ..StoreServices::fixture()
+    }
+}
+
+fn start(fixture: &Fixture, epoch: u64, targets: &[&Arc<Target>]) -> Process {
+    run_queue(fixture.store_with(epoch, services(targets)), targets)
+}
+
+fn run_queue(store: Arc<Store>, targets: &[&Arc<Target>]) -> Process {
     let (queue, mut task) = (store.queue(), JoinSet::new());
-    queue.set_rules(targets.iter().map(|it| Arc::clone(it) as _).collect());
     for target in targets {
         queue.set_consumer(target.id, Some(Arc::clone(target) as _));
     }
@@ -226,7 +237,7 @@ fn set_fault(drives: &[MemoryDrive], fault: Fault, is_on: bool) {
 #[tokio::test(start_paused = true)]
 async fn each_kind_of_change_is_delivered_in_order_and_then_removed() {
     let (fixture, target) = (Fixture::new(2, 2), Target::new("a", true));
-    let (store, name) = (start(fixture.store(1), &[&target]), key("k"));
+    let (store, name) = (start(&fixture, 1, &[&target]), key("k"));
     let upload = create(&store, "k").await.unwrap();
     let parts = vec![part(&store, "k", upload, 1, b"part").await];
     complete(&store, "k", upload, parts).await.unwrap();
@@ -259,7 +270,7 @@ async fn each_kind_of_change_is_delivered_in_order_and_then_removed() {
 #[tokio::test(start_paused = true)]
 async fn dead_target_and_failing_keys_block_nothing_else() {
     let (dead, live) = (Target::new("dead", false), Target::new("live", true));
-    let store = start(Fixture::new(2, 2).store(1), &[&dead, &live]);
+    let store = start(&Fixture::new(2, 2), 1, &[&dead, &live]);
     for name in ["slow", "poison", "poison", "invalid"] {
         put(&store, name, b"").await;
     }
@@ -280,19 +291,19 @@ async fn dead_target_and_failing_keys_block_nothing_else() {
 #[tokio::test(start_paused = true)]
 async fn entries_survive_a_power_cut_a_rebuild_and_the_loss_of_the_other_drives() {
     let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
-    let expected = write_and_delete(&start(fixture.store(1), &[&target])).await;
+    let expected = write_and_delete(&start(&fixture, 1, &[&target])).await;
     fixture.crash();
     let (wiped, others) = fixture.drives.split_at(2);
     wiped.iter().for_each(MemoryDrive::wipe);
     set_fault(wiped, Fault::Rebuilding, true);
-    let store = start(fixture.store(2), &[&target]);
+    let store = start(&fixture, 2, &[&target]);
     store.admit_drive(0, 0, Epoch::new(0, 3));
     run_scan(&store, HealDepth::Records).await;
     assert_eq!(wiped[0].queue_entries(), others[0].queue_entries());
     drop(store);
     set_fault(wiped, Fault::Rebuilding, false);
     set_fault(others, Fault::Offline, true);
-    let _store = start(fixture.store(4), &[&target]);
+    let _store = start(&fixture, 4, &[&target]);
     // The deletion was not marked committed, so it was committed again with a second entry.
     let mut received = target.recover().await;
     received.dedup();
@@ -302,9 +313,9 @@ async fn entries_survive_a_power_cut_a_rebuild_and_the_loss_of_the_other_drives(
 #[tokio::test(start_paused = true)]
 async fn later_change_waits_until_earlier_entries_can_be_loaded() {
     let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
-    put(&start(fixture.store(1), &[&target]), "k", b"1").await;
+    put(&start(&fixture, 1, &[&target]), "k", b"1").await;
     set_fault(&fixture.drives, Fault::ReadError, true);
-    let store = start(fixture.store(2), &[&target]);
+    let store = start(&fixture, 2, &[&target]);
     put(&store, "k", b"22").await;
     assert_eq!(target.recover().await, [""; 0]);
     set_fault(&fixture.drives, Fault::ReadError, false);
@@ -314,7 +325,7 @@ async fn later_change_waits_until_earlier_entries_can_be_loaded() {
 #[tokio::test(start_paused = true)]
 async fn returning_drive_does_not_repeat_delivered_entries() {
     let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     let expected = write_and_delete(&store).await;
     fixture.drives[0].inject_fault(Fault::Offline);
     assert_eq!(target.recover().await, expected);
@@ -330,14 +341,14 @@ async fn returning_drive_does_not_repeat_delivered_entries() {
 #[tokio::test(start_paused = true)]
 async fn interrupted_write_is_delivered_once_a_read_completes_it() {
     let (fixture, target) = (Fixture::new(2, 2), Target::new("a", true));
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     let (reached, missed) = fixture.drives.split_at(2);
     quiesce().await;
     set_fault(missed, Fault::LateCommits, true);
     let interrupted = timeout(Duration::from_millis(50), put(&store, "k", b"1"));
     interrupted.await.unwrap_err();
     set_fault(reached, Fault::Offline, true);
-    let successor = start(fixture.store(2), &[&target]);
+    let successor = start(&fixture, 2, &[&target]);
     quiesce().await;
     set_fault(missed, Fault::LateCommits, false);
     assert_eq!(target.take().await, [""; 0]);
@@ -353,7 +364,7 @@ async fn interrupted_write_is_delivered_once_a_read_completes_it() {
 #[tokio::test(start_paused = true)]
 async fn completed_deletion_takes_its_entry_to_a_write_quorum() {
     let (fixture, target) = (Fixture::new(1, 2), Target::new("a", true));
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     put(&store, "k", b"1").await;
     assert_eq!(target.take().await, ["Created k 1"]);
     target.is_up.store(false, Ordering::Relaxed);
@@ -364,20 +375,20 @@ async fn completed_deletion_takes_its_entry_to_a_write_quorum() {
     set_fault(others, Fault::Offline, true);
     set_fault(others, Fault::LateCommits, false);
     others[0].clear_fault(Fault::Offline);
-    let successor = start(fixture.store(2), &[&target]);
+    let successor = start(&fixture, 2, &[&target]);
     quiesce().await;
     delete(&successor, "k").await.unwrap();
     drop((store, successor));
     set_fault(first, Fault::Offline, true);
     set_fault(others, Fault::Offline, false);
-    let _store = start(fixture.store(3), &[&target]);
+    let _store = start(&fixture, 3, &[&target]);
     assert_eq!(target.recover().await, ["VersionDeleted k 1"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn repair_keeps_the_entry_of_a_commit_that_outlasts_its_lease() {
     let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     quiesce().await;
     let (reached, late) = fixture.drives.split_at(2);
     set_fault(late, Fault::LateCommits, true);
@@ -412,9 +423,9 @@ async fn repair_keeps_the_entry_of_a_commit_that_outlasts_its_lease() {
 #[tokio::test(start_paused = true)]
 async fn entry_that_the_previous_leaseholder_removed_is_not_reported_as_lost() {
     let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     put(&store, "k", b"1").await;
-    let successor = start(fixture.store(2), &[&target]);
+    let successor = start(&fixture, 2, &[&target]);
     successor.queue().set_consumer(target.id, None);
     assert_eq!(target.recover().await, ["Created k 1"]);
     assert_eq!(target.stats(&successor).pending, 1);
@@ -429,7 +440,7 @@ async fn entry_that_the_previous_leaseholder_removed_is_not_reported_as_lost() {
 #[tokio::test(start_paused = true)]
 async fn entry_follows_a_write_that_is_reencoded_for_the_remaining_drives() {
     let (fixture, target) = (Fixture::new(4, 2), Target::new("a", false));
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     let stalled = &fixture.drives[..2];
     set_fault(stalled, Fault::LateCommits, true);
     let fail = async {
@@ -450,7 +461,7 @@ async fn entry_follows_a_write_that_is_reencoded_for_the_remaining_drives() {
 async fn full_backlog_refuses_writes_but_not_deletes() {
     let fixture = Fixture::new(2, 2);
     let target = Target::with_limit("a", false, 2, WhenFull::Refuse);
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     put(&store, "a", b"").await;
     put(&store, "b", b"").await;
     let large = content(200 << 10, 1);
@@ -472,7 +483,7 @@ async fn full_backlog_refuses_writes_but_not_deletes() {
 async fn overflow_is_counted_and_reported_even_by_the_next_leaseholder() {
     let fixture = Fixture::new(2, 2);
     let target = Target::with_limit("a", false, 1, WhenFull::Drop);
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     for _ in 0..20 {
         put(&store, "k", b"1").await;
         sleep(Duration::from_secs(1)).await;
@@ -482,7 +493,7 @@ async fn overflow_is_counted_and_reported_even_by_the_next_leaseholder() {
     assert_eq!(stored(&fixture), [2; 4], "one entry and one marker");
     drop(store);
     target.overflows.store(0, Ordering::Relaxed);
-    let store = start(fixture.store(2), &[&target]);
+    let store = start(&fixture, 2, &[&target]);
     quiesce().await;
     put(&store, "k", b"1").await;
     assert_eq!(stored(&fixture), [3; 4], "no change joins a loaded marker");
@@ -494,7 +505,7 @@ async fn overflow_is_counted_and_reported_even_by_the_next_leaseholder() {
 #[tokio::test(start_paused = true)]
 async fn backlog_larger_than_the_cache_is_read_from_the_drives() {
     let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     for size in 0..300 {
         put(&store, "big", &content(size, 1)).await;
     }
@@ -506,7 +517,7 @@ async fn backlog_larger_than_the_cache_is_read_from_the_drives() {
 #[tokio::test(start_paused = true)]
 async fn entries_of_a_removed_target_are_removed() {
     let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     write_and_delete(&store).await;
     store.queue().set_consumer(target.id, None);
     sleep(Duration::from_secs(60)).await;
@@ -519,13 +530,13 @@ async fn entries_of_a_removed_target_are_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn context_stats_and_purge_span_all_nodes() {
-    let (nodes, dead, live) = (
-        Nodes::new(2, 2),
-        Target::new("a", false),
-        Target::new("b", true),
-    );
+    let dead = Target::new("a", false);
+    let live = Target::new("b", true);
+    let nodes = Nodes::with_queue_rules(2, 2, &services(&[&dead, &live]).queue_rules);
     let stores = nodes.stores.iter().cloned();
-    let stores: Vec<_> = stores.map(|store| start(store, &[&dead, &live])).collect();
+    let stores: Vec<_> = stores
+        .map(|store| run_queue(store, &[&dead, &live]))
+        .collect();
     let params = PutParams {
         context: Some(EventContext {
             principal: "alice".into(),
@@ -557,10 +568,10 @@ async fn pool_is_emptied_while_the_target_is_down() {
     );
     let open = |epoch, pool, migrating_from| {
         let sets = vec![old.set_config(0), new.set_config(1)];
-        let store = Arc::new(Store::new(deployment(), sets, Arc::new(NoPeers)));
+        let store = Arc::new(Store::new(deployment(), sets, services(&[&target])));
         store.set_slot_pools(&all_slots_in(pool, migrating_from));
         grant(&store, epoch);
-        start(store, &[&target])
+        run_queue(store, &[&target])
     };
     let store = open(1, 0, None);
     let deleted = write_and_delete(&store).await;
@@ -597,20 +608,9 @@ async fn pool_is_emptied_while_the_target_is_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_are_rejected_until_the_rules_are_set() {
-    let store = Fixture::new(2, 2).store(1);
-    store.set_bucket_state_source(ClusterAt(FormatLevel::BASELINE));
-    store.queue().require_rules();
-    let result = try_put(&store, "k", &put_params(0), b"").await;
-    assert_eq!(result, Err(Error::Unavailable(Cause::NotLeaseholder)));
-    store.queue().set_rules(Vec::new());
-    put(&store, "k", b"").await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn change_of_a_named_version_reports_the_current_version() {
     let (fixture, target) = (Fixture::new(2, 2), Target::new("a", true));
-    let (store, name) = (start(fixture.store(1), &[&target]), key("k"));
+    let (store, name) = (start(&fixture, 1, &[&target]), key("k"));
     let (versioning, mut body) = (Versioning::Enabled, bytes::Bytes::new());
     let params = PutParams {
         versioning,
@@ -662,9 +662,9 @@ async fn manage(
 async fn owners_keep_separate_limits_under_the_next_lease() {
     let fixture = Fixture::new(2, 2);
     let target = Target::with_limit("a", false, 1, WhenFull::Refuse);
-    put(&start(fixture.store(1), &[&target]), "ann/1", b"").await;
+    put(&start(&fixture, 1, &[&target]), "ann/1", b"").await;
     fixture.crash();
-    let store = start(fixture.store(2), &[&target]);
+    let store = start(&fixture, 2, &[&target]);
     target.take().await;
     let refused = try_put(&store, "ann/2", &put_params(0), b"").await;
     assert_eq!(refused.err(), Some(QUEUE_FULL));
@@ -675,7 +675,7 @@ async fn owners_keep_separate_limits_under_the_next_lease() {
 async fn dead_letters_unblock_their_key_are_bounded_and_survive_a_rebuild() {
     let fixture = Fixture::new(2, 2);
     let target = Target::with_limit("a", true, 2, WhenFull::Refuse);
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     put(&store, "bad/1", b"").await;
     put(&store, "bad/1", b"1").await;
     sleep(Duration::from_secs(10)).await;
@@ -693,7 +693,7 @@ async fn dead_letters_unblock_their_key_are_bounded_and_survive_a_rebuild() {
     fixture.crash();
     fixture.drives[0].wipe();
     target.is_refusing.store(false, Ordering::Relaxed);
-    let store = start(fixture.store(2), &[&target]);
+    let store = start(&fixture, 2, &[&target]);
     assert_eq!(target.take().await.len(), 1);
     run_scan(&store, HealDepth::Records).await;
     assert_eq!(stored(&fixture), [2; 4]);
@@ -707,7 +707,7 @@ async fn dead_letters_unblock_their_key_are_bounded_and_survive_a_rebuild() {
 async fn refused_entry_stays_pending_until_a_majority_stores_its_dead_letter() {
     let fixture = Fixture::new(2, 2);
     let target = Target::new("a", true);
-    let store = start(fixture.store(1), &[&target]);
+    let store = start(&fixture, 1, &[&target]);
     put(&store, "bad/1", b"").await;
     sleep(Duration::from_secs(1)).await;
     for (is_offline, expected) in [(true, (1, 0)), (false, (0, 1))] {
@@ -721,10 +721,10 @@ async fn refused_entry_stays_pending_until_a_majority_stores_its_dead_letter() {
 
 #[tokio::test(start_paused = true)]
 async fn purge_of_a_bucket_spares_others_and_needs_every_leaseholder() {
-    let nodes = Nodes::new(2, 2);
     let target = Target::new("a", false);
+    let nodes = Nodes::with_queue_rules(2, 2, &services(&[&target]).queue_rules);
     let stores = nodes.stores.iter().cloned();
-    let stores: Vec<_> = stores.map(|store| start(store, &[&target])).collect();
+    let stores: Vec<_> = stores.map(|store| run_queue(store, &[&target])).collect();
     for name in NAMES {
         put(&stores[0], &format!("ann/{name}"), b"").await;
         put(&stores[0], &format!("anna/{name}"), b"").await;

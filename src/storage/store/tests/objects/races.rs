@@ -26,9 +26,10 @@ use tokio::time::{sleep, timeout};
 use types::{ByteRange, Epoch, Geometry};
 
 use crate::drive_link::{DriveBay, DriveLink, Mutant, next_random};
+use crate::fixture;
 use crate::fixture::{
-    self, delete, deployment, drive_identity, find, get, grant, put, put_if_absent, put_params,
-    try_put,
+    delete, deployment, drive_identity, find, get, grant, put, put_if_absent, put_params, try_put,
+    with_transport,
 };
 use crate::linear::{ClientOp, Event, is_linearizable};
 use crate::schedule::{Schedule, Sender};
@@ -161,7 +162,11 @@ impl Harness {
             membership: Epoch::new(0, membership),
         };
         Process {
-            store: Arc::new(Store::new(deployment(), vec![config], transport)),
+            store: Arc::new(Store::new(
+                deployment(),
+                vec![config],
+                with_transport(transport),
+            )),
             links,
             dead,
         }

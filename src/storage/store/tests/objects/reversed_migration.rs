@@ -8,7 +8,9 @@ use quorum::ProtocolRule;
 use store::{HealDepth, SetConfig, SlotPool, Store, VersionsRequest};
 use tokio::time::sleep;
 
-use crate::fixture::{Fixture, deployment, get, grant, list_keys, list_request, put, quiesce};
+use crate::fixture::{
+    Fixture, deployment, get, grant, list_keys, list_request, put, quiesce, with_transport,
+};
 use crate::heal_scan::run_scan;
 use crate::lease_change::HookedDrive;
 use crate::network::Network;
@@ -18,7 +20,11 @@ const DRIVE_DELAY: Duration = Duration::from_secs(20);
 
 fn start_store(sets: Vec<SetConfig>, epoch: u64, pool: u16, migrating_from: Option<u16>) -> Store {
     // A standalone store would not confirm its fences.
-    let store = Store::new(deployment(), sets, Network::new().transport(0));
+    let store = Store::new(
+        deployment(),
+        sets,
+        with_transport(Network::new().transport(0)),
+    );
     store.set_slot_pools(&vec![
         SlotPool {
             pool,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Discard, Drive, Fence};
-use store::{NoPeers, Store};
+use store::{Store, StoreServices};
 use types::Slot;
 
 use crate::fixture::{
@@ -21,7 +21,7 @@ async fn assert_finishes_in_one_pass(source: &Fixture) {
     let mut slow = source.set_config(0);
     slow.drives[3] = Arc::new(HookedDrive::with_read_delay(&source.drives[3], READ_DELAY));
     let sets = vec![slow, Fixture::new(2, 2).set_config(1)];
-    let store = Store::new(deployment(), sets, Arc::new(NoPeers));
+    let store = Store::new(deployment(), sets, StoreServices::fixture());
     store.set_slot_pools(&all_slots_in(1, Some(0)));
     grant(&store, 2);
     let stats = store.migrator().run_pass(&|| true).await;

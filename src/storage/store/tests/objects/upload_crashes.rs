@@ -9,7 +9,7 @@ use drive::{
     MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status,
     WatermarkUpdate,
 };
-use store::{Error, HealDepth, NoPeers, Part, SetConfig, Store};
+use store::{Error, HealDepth, Part, SetConfig, Store, StoreServices};
 use types::{DataId, SequenceNumber};
 
 use crate::fixture::{
@@ -108,7 +108,7 @@ pub(crate) fn crashing_store(
 ) -> (Store, Arc<AtomicUsize>) {
     let write_budget = Arc::new(AtomicUsize::new(writes));
     let config = crashing_set(fixture, 0, &write_budget, late);
-    let store = Store::new(deployment(), vec![config], Arc::new(NoPeers));
+    let store = Store::new(deployment(), vec![config], StoreServices::fixture());
     grant(&store, epoch);
     (store, write_budget)
 }

@@ -1,0 +1,150 @@
+//! Connects a starting node's store to the cluster state, the audit log and the notifier.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use cluster_state::ClusterState;
+use crypto::VersionMac;
+use drive::AUDIT_QUEUES;
+use maintenance::{ClusterBucketState, ClusterLifecycle, MajorityClock};
+use notify::Notifier;
+use replication::{ReplicationRules, Version};
+use s3_types::Domains;
+use server_config::{Config, Tls};
+use server_host::shutdown::ServiceControl;
+use server_http::counters::Metrics;
+use server_http::tls::Certificates;
+use server_telemetry::broadcast::Broadcaster;
+use server_telemetry::delivery::DiskQueue;
+use server_telemetry::log_buffer::LogBuffer;
+use server_telemetry::node_context::NodeContext;
+use server_telemetry::request_log::audit::Audit;
+use server_telemetry::request_log::{AuthFailures, RequestSinks};
+use server_telemetry::storage_trace::heal_observer;
+use store::{ForwardTransport, Store, StoreServices};
+
+use crate::drives::discovery::Topology;
+use crate::drives::drive_handle::is_online;
+use crate::drives::store_setup;
+use crate::reloadable::effective_config;
+use crate::streaming::EventSources;
+
+/// What exists before a node opens its drives.
+pub struct StartupContext<'a> {
+    /// The startup configuration, without runtime settings.
+    pub config: &'a Config,
+    /// Freezes, restarts or stops the node.
+    pub control: &'a Arc<ServiceControl>,
+    /// The bound addresses of the S3 port.
+    pub listening: &'a [SocketAddr],
+    /// The server certificates, if HTTPS is enabled.
+    pub certificates: Option<&'a Arc<Certificates>>,
+    /// The request counters, admission control and client load.
+    pub metrics: &'a Arc<Metrics>,
+    /// The failed authentications, including those of peers.
+    pub auth_failures: &'a Arc<AuthFailures>,
+    /// The recent log lines.
+    pub log_buffer: &'a Arc<LogBuffer>,
+}
+
+impl StartupContext<'_> {
+    /// Opens the store with all its services, and the receivers of its events. It holds no leases
+    /// yet. `address` is this node's `host:port` in the drive arguments, if they have one.
+    pub(super) fn open_store(
+        &self,
+        address: Option<String>,
+        topology: &Arc<Topology>,
+        cluster_state: &Arc<ClusterState>,
+        transport: Arc<dyn ForwardTransport>,
+    ) -> io::Result<(Arc<Store>, Arc<EventSources>)> {
+        let sources = self.event_sources(address, topology, cluster_state)?;
+        let sinks = Arc::clone(&sources.sinks);
+        let lifecycle = ClusterLifecycle {
+            cluster_state: Arc::clone(cluster_state),
+            day: self.config.lifecycle_day,
+            audit: Box::new(move |bucket, change| sinks.audit.record_expiry(bucket, change)),
+            is_unreplicated: |bucket, key, header, metadata, is_queued| {
+                Version::new(bucket, key, header, metadata).is_unreplicated(is_queued)
+            },
+        };
+        let replication = ReplicationRules::new(cluster_state, self.config.replication_queue_limit);
+        let [_, heal_traces] = sources.traces.clone();
+        let services = StoreServices {
+            transport,
+            upload_pool: topology.options.limits.upload_pool.clone(),
+            local_node: Some(topology.node_id),
+            version_mac: Some(VersionMac::new(cluster_state.keyring_root())),
+            bucket_state: Arc::new(ClusterBucketState::new(cluster_state)),
+            clock: Arc::new(MajorityClock::new(cluster_state)),
+            lifecycle: Arc::new(lifecycle),
+            queue_rules: vec![
+                Arc::<Notifier>::clone(&sources.notifier),
+                Arc::new(replication),
+            ],
+            heal_observer: heal_observer(heal_traces, Arc::clone(cluster_state)),
+        };
+        let store = Arc::new(store_setup::open_store(topology, cluster_state, services));
+        // The stored targets and their limits must apply to the first change.
+        let config = effective_config(self.config, &cluster_state.view().settings.current);
+        sources.configure(&store, &config);
+        Ok((store, sources))
+    }
+
+    fn event_sources(
+        &self,
+        address: Option<String>,
+        topology: &Arc<Topology>,
+        cluster_state: &Arc<ClusterState>,
+    ) -> io::Result<Arc<EventSources>> {
+        let config = self.config;
+        let listen_address = || self.listening.first().map(ToString::to_string);
+        let address = address.or_else(listen_address).unwrap_or_default();
+        let scheme = if config.tls == Tls::Plain {
+            "http"
+        } else {
+            "https"
+        };
+        let notifier = Notifier::new(cluster_state, format!("{scheme}://{address}"));
+        let node_info = NodeContext {
+            deployment: cluster_state.view().deployment.clone(),
+            node: notifier.address().to_owned(),
+            domains: Domains::new(config.domains.iter().map(String::as_str)),
+        };
+        let queue = audit_queue(config, Arc::clone(topology), cluster_state);
+        let sinks = Arc::new(RequestSinks {
+            trace: Broadcaster::new(),
+            auth_failures: Arc::clone(self.auth_failures),
+            audit: Audit::new(node_info.clone(), &config.webhooks, queue, self.log_buffer)?,
+        });
+        Ok(Arc::new(EventSources {
+            node_info,
+            sinks,
+            notifier,
+            admission: Arc::clone(&self.metrics.admission),
+            log_buffer: Arc::clone(self.log_buffer),
+            traces: [Arc::clone(&topology.traces), Broadcaster::new()],
+            remote_feeds: Default::default(),
+        }))
+    }
+}
+
+/// Selects where audit records are queued: in the state directory, or else on an online local
+/// drive.
+fn audit_queue(
+    config: &Config,
+    topology: Arc<Topology>,
+    cluster_state: &ClusterState,
+) -> DiskQueue {
+    let state = config.state_dir.clone();
+    let dirs = move || -> Vec<PathBuf> {
+        let drives = topology.local_handles().filter(|handle| is_online(handle));
+        let roots = state
+            .as_deref()
+            .into_iter()
+            .chain(drives.map(|handle| handle.path()));
+        roots.map(|root| root.join(AUDIT_QUEUES)).collect()
+    };
+    DiskQueue::new(cluster_state.keyring_root(), Arc::new(dirs))
+}

@@ -1,0 +1,37 @@
+//! What a store needs from the rest of its node.
+
+use std::sync::Arc;
+
+use crypto::VersionMac;
+use drive::UploadPool;
+use types::NodeId;
+
+use crate::counters::HealObserver;
+use crate::protocol::queue::QueueRules;
+use crate::protocol::transport::ForwardTransport;
+use crate::set::bucket_state::{BucketStateSource, ClusterClock};
+use crate::set::lifecycle_source::LifecycleSource;
+
+/// The dependencies of a store. They apply from its first request on, and never change.
+///
+/// There are no defaults outside tests, so that object lock or the queue cannot be left out.
+pub struct StoreServices {
+    /// Reaches the leaseholders of other slots.
+    pub transport: Arc<dyn ForwardTransport>,
+    /// The buffers in which uploads are encoded. The local drives should share them.
+    pub upload_pool: UploadPool,
+    /// The node whose drives lookups prefer, if any.
+    pub local_node: Option<NodeId>,
+    /// Authenticates encrypted versions. Only tests run without it.
+    pub version_mac: Option<VersionMac>,
+    /// Consulted by the leaseholder before it sequences a change to an object.
+    pub bucket_state: Arc<dyn BucketStateSource>,
+    /// The time against which retention and lifecycle rules are evaluated.
+    pub clock: Arc<dyn ClusterClock>,
+    /// The lifecycle rules.
+    pub lifecycle: Arc<dyn LifecycleSource>,
+    /// Select the queue entries of each change. If empty, heal and pool moves ignore the queue.
+    pub queue_rules: Vec<Arc<dyn QueueRules>>,
+    /// Receives each finished heal attempt.
+    pub heal_observer: HealObserver,
+}
