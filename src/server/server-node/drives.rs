@@ -10,7 +10,7 @@
 //! - A drive that lost acknowledged writes counts toward quorum again only after a rebuild, unless
 //!   an operator accepts the loss.
 
-pub mod activation;
+pub(crate) mod activation;
 #[cfg(test)]
 mod bit_flip_tests;
 pub mod degraded;
@@ -18,9 +18,9 @@ pub mod discovery;
 pub mod drive_handle;
 #[cfg(test)]
 pub(crate) mod fixture;
-pub mod offline_drive;
-pub mod pool_capacity;
+pub(crate) mod offline_drive;
+pub(crate) mod pool_capacity;
 pub mod reattach;
 pub mod state_init;
 pub mod status;
-pub mod store_setup;
+pub(crate) mod store_setup;

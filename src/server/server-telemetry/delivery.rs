@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use disk_queue::BatchFile;
-pub use disk_queue::{DiskQueue, QueueDirs};
+pub use disk_queue::DiskQueue;
 pub use outboxes::Outboxes;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -76,7 +76,7 @@ pub struct OutboxStats {
     /// Records dropped without delivery.
     pub lost: u64,
     /// Records waiting for delivery.
-    pub queued: u64,
+    pub(crate) queued: u64,
 }
 
 /// The destination of the records.
@@ -120,7 +120,7 @@ impl Outbox {
     ///
     /// Fails if the file is not writable, unless records are already queued for it. That indicates
     /// an outage rather than a mistyped path.
-    pub fn to_file(name: &str, path: &Path, disk_queue: &DiskQueue) -> io::Result<Self> {
+    pub(crate) fn to_file(name: &str, path: &Path, disk_queue: &DiskQueue) -> io::Result<Self> {
         let pending = disk_queue.pending_files(name);
         if pending.is_empty() {
             let with_path = |error| io::Error::other(format!("{name} {}: {error}", path.display()));
@@ -201,7 +201,7 @@ impl Outbox {
     }
 
     /// Counts records that were dropped before they reached the outbox.
-    pub fn record_lost(&self, count: u64) {
+    pub(crate) fn record_lost(&self, count: u64) {
         self.counters.total.fetch_add(count, Ordering::Relaxed);
         self.counters.lost.fetch_add(count, Ordering::Relaxed);
     }

@@ -17,7 +17,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Updater {
     /// Describes this node, and whether it could serve without the node that the request names.
-    pub fn report(&self, request: RolloutReportRequest) -> RolloutReport {
+    pub(crate) fn report(&self, request: RolloutReportRequest) -> RolloutReport {
         let (node, result) = (&self.node, self.result.lock().clone());
         let can_spare = |next| {
             let health = node.health_for(next);

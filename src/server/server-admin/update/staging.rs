@@ -91,7 +91,7 @@ impl Updater {
     /// # Errors
     ///
     /// Returns the reason if a restart would fail.
-    pub fn check_installed(&self) -> BoxFuture<'_, Result<(), String>> {
+    pub(crate) fn check_installed(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(self.check(self.process.program(), None))
     }
 
@@ -263,7 +263,7 @@ impl Updater {
     /// # Errors
     ///
     /// Fails if this node does not have the version.
-    pub fn read_binary(
+    pub(crate) fn read_binary(
         &self,
         request: ReadBinaryRequest,
     ) -> BoxFuture<'static, Result<Bytes, String>> {

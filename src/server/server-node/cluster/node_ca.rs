@@ -30,7 +30,7 @@ pub struct CaManager {
     cipher: StateCipher,
     credentials: Credentials,
     /// The version that was on the drives at startup.
-    pub loaded: CaVersion,
+    pub(crate) loaded: CaVersion,
     state: Mutex<CaState>,
 }
 

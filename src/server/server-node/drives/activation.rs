@@ -13,7 +13,7 @@ use crate::drives::state_init::{drive_entry, rebuilding_drives};
 ///
 /// Returns `None` until the drive is admitted, because scans of the previous epoch predate its
 /// loss.
-pub fn rebuild_target(
+pub(crate) fn rebuild_target(
     topology: &Topology,
     drive: &LocalDrive,
     cluster_state: &ClusterState,
@@ -35,7 +35,7 @@ pub fn rebuild_target(
 
 /// Admits drives again that lost records while active or during a rebuild. This invalidates their
 /// earlier acknowledgements and any rebuild in progress.
-pub fn readmit<'a>(
+pub(crate) fn readmit<'a>(
     topology: &'a Topology,
     cluster_state: &'a ClusterState,
     store: &'a Store,
@@ -93,7 +93,10 @@ pub(crate) async fn propagate_admission(
 /// The drive must first hold all Raft records, since they are read from a majority of the active
 /// drives. The cluster state is updated before the drive; an interruption only causes another
 /// rebuild.
-pub fn activate<'a>(cluster_state: &'a ClusterState, drive: &'a LocalDrive) -> BoxFuture<'a, ()> {
+pub(crate) fn activate<'a>(
+    cluster_state: &'a ClusterState,
+    drive: &'a LocalDrive,
+) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let entry = drive_entry(&drive.identity());
         let (id, path) = (drive.identity().drive, drive.endpoint());

@@ -18,7 +18,7 @@ use crate::drives::state_init::{
 /// How often a degraded node checks whether it can return to full service.
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The advice for a cluster that [needs recovery](ClusterState::needs_recovery).
-pub const RECOVERY_HINT: &str = "half or more of the voters have empty drives and cannot vote; \
+pub(crate) const RECOVERY_HINT: &str = "half or more of the voters have empty drives and cannot vote; \
     mount their drives or, if these are lost, stop an intact node and run \
     `sarsen cluster-state recover` there";
 
@@ -38,7 +38,7 @@ pub(crate) fn drives_needed(topology: &Topology) -> usize {
 /// # Errors
 ///
 /// Fails if the cluster state cannot be read from the drives.
-pub fn open_cluster_state(
+pub(crate) fn open_cluster_state(
     topology: &Topology,
     config: ClusterStateConfig,
 ) -> BoxFuture<'_, Result<Arc<ClusterState>, StateInitError>> {
@@ -70,7 +70,7 @@ pub fn open_cluster_state(
 /// # Errors
 ///
 /// Fails if the pools do not match, or a detached state was read with the help of a stale drive.
-pub fn prepare_read_only(
+pub(crate) fn prepare_read_only(
     cluster_state: &ClusterState,
     topology: &Topology,
 ) -> Result<(), StateInitError> {

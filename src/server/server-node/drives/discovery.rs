@@ -47,23 +47,24 @@ use crate::drives::discovery::sets::{configured_sets, restore_pool_numbers};
 use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, identity_at};
 use crate::drives::offline_drive::OfflineDrive;
 
-pub use bootstrap_files::{
-    flush_bootstrap_files, maintain_bootstrap_files, reinstate_key_versions,
-};
+pub(crate) use bootstrap_files::reinstate_key_versions;
+pub use bootstrap_files::{flush_bootstrap_files, maintain_bootstrap_files};
 pub use deployment_record::record_pools;
 pub use error::DiscoveryError;
-pub use expansion::check_strength;
+pub(crate) use expansion::check_strength;
+pub use inspect::INSPECT_TIMEOUT;
+pub(crate) use inspect::run_parallel;
 pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
-pub use inspect::{INSPECT_TIMEOUT, run_parallel};
 pub(crate) use minio_drive::check_outside_minio;
-pub use pools::{has_fewer_pools, persist_pools};
+pub(crate) use pools::{has_fewer_pools, persist_pools};
 pub use required_keys::MissingKey;
-pub use rollback::{accept_stale_drive, demote_rolled_back, log_positions, reopen_rolled_back};
+pub(crate) use rollback::{accept_stale_drive, demote_rolled_back};
+pub use rollback::{log_positions, reopen_rolled_back};
 pub use secret::SecretError;
 pub use secret::{SecretLocation, find_local_secret};
 pub use sets::SetLayout;
 pub(crate) use sets::find_position;
-pub use shares::update_shares;
+pub(crate) use shares::update_shares;
 
 /// Time limit for opening a drive, which replays the tail of its log.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -77,19 +78,19 @@ pub struct Topology {
     /// Where this node stores the cluster secret.
     pub secret_location: SecretLocation,
     /// The directory in which this node records its deployment and Raft position.
-    pub record_dir: Option<PathBuf>,
+    pub(crate) record_dir: Option<PathBuf>,
     /// The master keys that stored objects depend on.
-    pub required_keys: Mutex<RequiredKeys>,
+    pub(crate) required_keys: Mutex<RequiredKeys>,
     /// The ID of this node.
     pub node_id: NodeId,
     /// The erasure sets of all pools, in pool order, including remote drives.
     pub sets: Vec<SetLayout<Arc<DriveHandle>>>,
     /// Whether all local drives are new, so that they hold no cluster state.
-    pub fresh: bool,
+    pub(crate) fresh: bool,
     /// Local drives that were formatted for newly added pools.
-    pub added: BTreeSet<DriveId>,
+    pub(crate) added: BTreeSet<DriveId>,
     /// Requirements for drive directories.
-    pub dir_policy: DirPolicy,
+    pub(crate) dir_policy: DirPolicy,
     /// Options for opening drives.
     pub options: Options,
     /// Traces of the requests to local drives.
@@ -98,12 +99,12 @@ pub struct Topology {
 
 /// Requirements that a directory must meet to be used as a drive.
 #[derive(Debug, Clone, Copy)]
-pub struct DirPolicy {
+pub(crate) struct DirPolicy {
     /// Whether this node's drives are mount points. If so, an empty plain directory indicates a
     /// missing mount.
-    pub requires_mount: bool,
+    pub(crate) requires_mount: bool,
     /// Which file systems are accepted.
-    pub fs_policy: FsPolicy,
+    pub(crate) fs_policy: FsPolicy,
 }
 
 impl Topology {
@@ -134,7 +135,7 @@ impl Topology {
     }
 
     /// Returns whether this node owns all drives.
-    pub fn is_single_node(&self) -> bool {
+    pub(crate) fn is_single_node(&self) -> bool {
         self.handles().all(|handle| handle.node() == self.node_id)
     }
 
@@ -145,7 +146,7 @@ impl Topology {
     }
 
     /// Returns the open local drives. They cannot be closed while the references are held.
-    pub fn open_drives(&self) -> Vec<Arc<LocalDrive>> {
+    pub(crate) fn open_drives(&self) -> Vec<Arc<LocalDrive>> {
         self.local_handles()
             .filter_map(|handle| handle.local())
             .collect()
@@ -209,9 +210,9 @@ pub struct DriveDiscovery {
     /// The configured master keys. `None` skips the key check, for offline commands.
     pub keys: Option<KmsConfig>,
     /// Pools last known to be pending. A blank directory in one is new rather than a lost drive.
-    pub pending_pools: BTreeSet<u16>,
+    pub(crate) pending_pools: BTreeSet<u16>,
     /// Whether the peers report a deployment that is already in service.
-    pub joins_existing: bool,
+    pub(crate) joins_existing: bool,
     record: DeploymentRecord,
     dirs: Vec<DriveDir>,
     limits: Limits,
@@ -277,12 +278,12 @@ impl DriveDiscovery {
     }
 
     /// Returns the deployment that the state directory names.
-    pub fn recorded_deployment(&self) -> Option<DeploymentId> {
+    pub(crate) fn recorded_deployment(&self) -> Option<DeploymentId> {
         self.record.deployment()
     }
 
     /// Returns the file that records this node's deployment.
-    pub fn record_path(&self) -> Option<PathBuf> {
+    pub(crate) fn record_path(&self) -> Option<PathBuf> {
         self.record.path.clone()
     }
 
@@ -291,7 +292,7 @@ impl DriveDiscovery {
     /// # Errors
     ///
     /// Fails if the state directory names another deployment.
-    pub fn check_recorded(&self, deployment: DeploymentId) -> Result<(), DiscoveryError> {
+    pub(crate) fn check_recorded(&self, deployment: DeploymentId) -> Result<(), DiscoveryError> {
         self.record.check_deployment(Some(deployment))
     }
 
@@ -305,7 +306,7 @@ impl DriveDiscovery {
     }
 
     /// Returns the formatted drives that belong to [`Self::deployment`].
-    pub fn deployment_drives(&self) -> Vec<(&Path, &DriveFormat)> {
+    pub(crate) fn deployment_drives(&self) -> Vec<(&Path, &DriveFormat)> {
         let deployment = self.deployment();
         let drives = self.dirs.iter();
         let drives = drives.filter_map(|dir| Some((&*dir.path, drive_format(&dir.found)?)));
@@ -314,12 +315,12 @@ impl DriveDiscovery {
     }
 
     /// Returns the number of drive directories on this node.
-    pub fn dir_count(&self) -> usize {
+    pub(crate) fn dir_count(&self) -> usize {
         self.dirs.len()
     }
 
     /// Returns the directories that are empty or missing.
-    pub fn blank_dirs(&self) -> Vec<PathBuf> {
+    pub(crate) fn blank_dirs(&self) -> Vec<PathBuf> {
         let blanks = self.dirs.iter().filter(|dir| is_blank(dir));
         blanks.map(|dir| dir.path.clone()).collect()
     }
@@ -488,7 +489,7 @@ impl DriveDiscovery {
     }
 
     /// Prevents all blank directories from being formatted.
-    pub fn disable_formatting(&mut self) {
+    pub(crate) fn disable_formatting(&mut self) {
         let pools = self.sets.iter().map(|set| set.id.0).collect();
         self.defer_formatting(&pools);
     }
@@ -681,7 +682,7 @@ fn without_path(reason: &str, path: &Path) -> String {
 /// # Errors
 ///
 /// Fails if the operating system's random number generator does.
-pub fn random<const LEN: usize>() -> Result<[u8; LEN], DiscoveryError> {
+pub(crate) fn random<const LEN: usize>() -> Result<[u8; LEN], DiscoveryError> {
     let mut bytes = [0; LEN];
     getrandom::fill(&mut bytes).map_err(|_| DiscoveryError::Randomness)?;
     Ok(bytes)

@@ -23,7 +23,7 @@ use crate::drives::offline_drive::OfflineDrive;
 pub const UNKNOWN_DRIVE_ID: DriveId = DriveId::from_bytes([0; 16]);
 
 /// Builds the identity of a drive at the given position.
-pub fn identity_at(
+pub(crate) fn identity_at(
     deployment: DeploymentId,
     set_id: (u16, u16),
     index: usize,
@@ -73,7 +73,11 @@ impl Backend {
 
 impl DriveHandle {
     /// Creates a handle without a drive. `identity` may contain [`UNKNOWN_DRIVE_ID`].
-    pub fn new_offline(endpoint: Endpoint, identity: Identity, traces: &TraceChannel) -> Self {
+    pub(crate) fn new_offline(
+        endpoint: Endpoint,
+        identity: Identity,
+        traces: &TraceChannel,
+    ) -> Self {
         let drive = OfflineDrive::new(identity, "not found");
         Self::new(endpoint, Backend::Offline(drive), Some(traces))
     }
@@ -147,7 +151,7 @@ impl DriveHandle {
     }
 
     /// Returns when the drive was attached, in milliseconds since the Unix epoch.
-    pub fn attached_at_ms(&self) -> u64 {
+    pub(crate) fn attached_at_ms(&self) -> u64 {
         self.attached_at_ms.load(Ordering::Relaxed)
     }
 
@@ -158,7 +162,7 @@ impl DriveHandle {
     }
 
     /// Returns the number of reattachments since the process started.
-    pub fn reattachments(&self) -> u64 {
+    pub(crate) fn reattachments(&self) -> u64 {
         self.reattachments.load(Ordering::Relaxed)
     }
 
@@ -173,7 +177,7 @@ impl DriveHandle {
     }
 
     /// Logs `error`, detaches the drive and closes it in the background.
-    pub fn mark_offline(&self, error: &str) {
+    pub(crate) fn mark_offline(&self, error: &str) {
         tracing::error!(path = %self.path().display(), error, "drive is offline");
         if let Some(drive) = self.detach(error) {
             close_in_background(drive);

@@ -6,7 +6,7 @@ use placement::PoolCapacity;
 use crate::drives::discovery::Topology;
 
 /// Returns the owning pool of each slot for a new deployment. Empty if there is only one pool.
-pub fn initial_slot_owners(topology: &Topology, drives: &[NodeDriveStatus]) -> Vec<u16> {
+pub(crate) fn initial_slot_owners(topology: &Topology, drives: &[NodeDriveStatus]) -> Vec<u16> {
     match pool_capacities(topology, drives, |_| Some(0)) {
         Some(capacities) if capacities.len() > 1 => {
             placement::assign_pools(&placement::pool_weights(&capacities))
@@ -18,7 +18,7 @@ pub fn initial_slot_owners(topology: &Topology, drives: &[NodeDriveStatus]) -> V
 /// Returns the capacity of each pool by number, or `None` if a set has reported no drive.
 ///
 /// `stored` returns the bytes in a pool, or `None` to give the pool zero capacity.
-pub fn pool_capacities(
+pub(crate) fn pool_capacities(
     topology: &Topology,
     drives: &[NodeDriveStatus],
     stored: impl Fn(u16) -> Option<u64>,

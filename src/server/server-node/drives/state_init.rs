@@ -93,15 +93,15 @@ pub enum StateInitError {
 }
 
 /// The cluster state of a single node, ready for serving.
-pub struct InitializedState {
+pub(crate) struct InitializedState {
     /// The open cluster state.
-    pub cluster_state: Arc<ClusterState>,
+    pub(crate) cluster_state: Arc<ClusterState>,
     /// The ID of this process, which holds all leases.
-    pub start: StartId,
+    pub(crate) start: StartId,
     /// The root credential, if this start generated it.
-    pub generated_root: Option<Credential>,
+    pub(crate) generated_root: Option<Credential>,
     /// The root credential before this start.
-    pub previous_root: Option<Credential>,
+    pub(crate) previous_root: Option<Credential>,
 }
 
 /// Opens and prepares the cluster state of a single-node deployment.
@@ -109,7 +109,7 @@ pub struct InitializedState {
 /// # Errors
 ///
 /// Fails if the cluster state cannot be opened or updated, or does not match the drives.
-pub fn init_single_node<'a>(
+pub(crate) fn init_single_node<'a>(
     config: &'a Config,
     topology: &'a Topology,
 ) -> BoxFuture<'a, Result<InitializedState, StateInitError>> {
@@ -200,7 +200,7 @@ pub(crate) fn explain_open_error(
 }
 
 /// Returns whether most local drives are rebuilding, so that the local replica cannot be trusted.
-pub fn most_drives_rebuilding(topology: &Topology) -> bool {
+pub(crate) fn most_drives_rebuilding(topology: &Topology) -> bool {
     2 * rebuilding_drives(topology).len() > topology.local_handles().count()
 }
 
@@ -251,7 +251,10 @@ pub(crate) async fn register_drives(
 /// # Errors
 ///
 /// Fails if a pool in use is missing or does not match its configuration.
-pub fn check_pools(state: &State, topology: &Topology) -> Result<BTreeSet<u16>, StateInitError> {
+pub(crate) fn check_pools(
+    state: &State,
+    topology: &Topology,
+) -> Result<BTreeSet<u16>, StateInitError> {
     let known = state.assignments.keys().map(|(pool, set, _)| (*pool, *set));
     let known: BTreeSet<(u16, u16)> = known.collect();
     let configured: BTreeSet<(u16, u16)> = topology.sets.iter().map(|set| set.id).collect();
@@ -356,7 +359,7 @@ fn matching_assignment<'s>(
 }
 
 /// Returns whether an operator accepted this drive with `--accept-stale-drives`.
-pub fn is_accepted_stale(state: &State, identity: &Identity) -> bool {
+pub(crate) fn is_accepted_stale(state: &State, identity: &Identity) -> bool {
     matching_assignment(state, identity).is_some_and(|assigned| assigned.accept_stale)
 }
 
@@ -401,7 +404,7 @@ async fn activate_accepted_drives(
 /// # Errors
 ///
 /// Fails if the drives cannot be admitted safely, or the cluster state cannot be updated.
-pub fn admit<'a>(
+pub(crate) fn admit<'a>(
     cluster_state: &'a ClusterState,
     topology: &'a Topology,
 ) -> BoxFuture<'a, Result<Vec<Arc<DriveHandle>>, StateInitError>> {
@@ -449,7 +452,7 @@ pub(crate) fn is_quorum_member(state: &State, drive: &LocalDrive) -> bool {
 }
 
 /// Returns the local drives that are being rebuilt.
-pub fn rebuilding_drives(topology: &Topology) -> Vec<Arc<LocalDrive>> {
+pub(crate) fn rebuilding_drives(topology: &Topology) -> Vec<Arc<LocalDrive>> {
     let mut local = topology.open_drives();
     local.retain(|drive| drive.status() == Status::Rebuilding);
     local
@@ -479,7 +482,7 @@ pub fn configured_root(config: &Config) -> Option<Credential> {
 /// # Errors
 ///
 /// Fails if a credential cannot be generated, or the cluster state cannot be updated.
-pub fn establish_root<'a>(
+pub(crate) fn establish_root<'a>(
     config: &'a Config,
     cluster_state: &'a ClusterState,
 ) -> BoxFuture<'a, Result<Option<Credential>, StateInitError>> {

@@ -13,7 +13,7 @@ const QUORUM_STATES: [&str; 3] = ["online", "full", "read-only"];
 const REASON_LEN_MAX: usize = 160;
 
 /// Returns whether a drive counts toward quorum, according to its node.
-pub fn counts_toward_quorum(drive: &NodeDriveStatus) -> bool {
+pub(crate) fn counts_toward_quorum(drive: &NodeDriveStatus) -> bool {
     QUORUM_STATES.contains(&drive.state.as_str())
 }
 

@@ -15,7 +15,7 @@ use crate::drives::drive_handle::DriveHandle;
 const PRESUMED_LISTING_DELAY: Duration = Duration::from_secs(15);
 
 /// Opens the store with the current assignment of slots to pools. It holds no leases yet.
-pub fn open_store(
+pub(crate) fn open_store(
     topology: &Topology,
     cluster_state: &ClusterState,
     services: StoreServices,

@@ -23,7 +23,7 @@ const READ_RETRY_DELAY: Duration = Duration::from_secs(1);
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the usable queue directories in order of preference. No other process may use them.
-pub type QueueDirs = Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>;
+pub(crate) type QueueDirs = Arc<dyn Fn() -> Vec<PathBuf> + Send + Sync>;
 
 /// Stores queued records on disk, in one subdirectory per target.
 #[derive(Clone)]
@@ -53,7 +53,7 @@ impl DiskQueue {
     }
 
     /// Returns a queue with the same key in other directories.
-    pub fn with_dirs(&self, dirs: Vec<PathBuf>) -> Self {
+    pub(crate) fn with_dirs(&self, dirs: Vec<PathBuf>) -> Self {
         Self {
             dirs: Arc::new(move || dirs.clone()),
             key: self.key.clone(),

@@ -73,7 +73,7 @@ pub fn maintain_bootstrap_files(
 
 /// Adds the built-in key versions on this node's drives to the cluster state, if a restore or a
 /// recovery has dropped them. Returns whether the state has all of them now.
-pub fn reinstate_key_versions<'a>(
+pub(crate) fn reinstate_key_versions<'a>(
     topology: &'a Topology,
     cluster_state: &'a ClusterState,
 ) -> BoxFuture<'a, bool> {

@@ -47,7 +47,7 @@ impl DriveDiscovery {
     /// # Errors
     ///
     /// Fails if such a pool is missing, or has another number of erasure sets.
-    pub fn check_recorded_pools(&self) -> Result<(), StateInitError> {
+    pub(crate) fn check_recorded_pools(&self) -> Result<(), StateInitError> {
         for (number, pool) in self.record.pools() {
             let by_pattern = self
                 .sets

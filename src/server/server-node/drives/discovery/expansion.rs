@@ -21,7 +21,7 @@ use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, identity_at};
 /// # Errors
 ///
 /// Returns [`DiscoveryError::WeakerPool`] for such a pool.
-pub fn check_strength(
+pub(crate) fn check_strength(
     pools: &[Pool],
     found: &[&PathState],
     is_new: impl Fn(&Pool) -> bool,

@@ -51,7 +51,7 @@ impl DriveDir {
 }
 
 /// Runs each job on its own thread. The result is `None` for jobs that exceed `timeout`.
-pub fn run_parallel<T: Send + 'static>(
+pub(crate) fn run_parallel<T: Send + 'static>(
     jobs: Vec<impl FnOnce() -> T + Send + 'static>,
     timeout: Duration,
 ) -> Vec<Option<T>> {

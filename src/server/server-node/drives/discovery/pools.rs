@@ -45,7 +45,7 @@ pub(super) async fn stored_pools(topology: &Topology) -> BTreeSet<u16> {
 
 /// Returns whether a previously configured pool is missing. Its drives may hold newer cluster state
 /// than the remaining ones.
-pub fn has_fewer_pools(topology: &Topology) -> BoxFuture<'_, bool> {
+pub(crate) fn has_fewer_pools(topology: &Topology) -> BoxFuture<'_, bool> {
     Box::pin(async move {
         let pools: BTreeSet<u16> = topology
             .local_handles()
@@ -61,7 +61,7 @@ pub fn has_fewer_pools(topology: &Topology) -> BoxFuture<'_, bool> {
 /// # Errors
 ///
 /// Returns the error of a drive that could not store the record.
-pub fn persist_pools(topology: &Topology) -> BoxFuture<'_, Result<(), drive::Error>> {
+pub(crate) fn persist_pools(topology: &Topology) -> BoxFuture<'_, Result<(), drive::Error>> {
     Box::pin(async move {
         let pools: BTreeSet<u16> = topology
             .local_handles()

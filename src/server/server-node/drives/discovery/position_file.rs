@@ -59,7 +59,7 @@ impl Topology {
     }
 
     /// Returns the store for the Raft position, unless this node has no directory for it.
-    pub fn position_store(&self) -> Option<Arc<dyn PositionStore>> {
+    pub(crate) fn position_store(&self) -> Option<Arc<dyn PositionStore>> {
         Some(Arc::new(PositionFile {
             path: self.position_path()?,
             is_failing: Arc::default(),
@@ -71,7 +71,7 @@ impl Topology {
     /// # Errors
     ///
     /// Fails if the file exists and cannot be removed.
-    pub fn reset_position(&self) -> io::Result<()> {
+    pub(crate) fn reset_position(&self) -> io::Result<()> {
         let path = self.position_path().filter(|path| path.exists());
         path.as_deref().map_or(Ok(()), remove)
     }

@@ -39,7 +39,7 @@ pub struct MissingKey {
 
 /// The master keys in use, as far as this node knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct RequiredKeys {
+pub(crate) struct RequiredKeys {
     /// The key generation of the last complete re-wrap. A key last used before it is required only
     /// if that re-wrap reported it.
     since: u64,
@@ -208,7 +208,7 @@ impl Topology {
     }
 
     /// Returns every built-in key version that this node has read from its drives or written there.
-    pub fn persisted_key_versions(&self) -> KeyVersions {
+    pub(crate) fn persisted_key_versions(&self) -> KeyVersions {
         self.required_keys.lock().versions.clone()
     }
 }

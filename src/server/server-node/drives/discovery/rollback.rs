@@ -49,7 +49,10 @@ pub fn log_positions(topology: &Topology) -> Vec<u64> {
 ///
 /// Those writes can mask a rollback, so this compares the earlier [`log_positions`]. The drives
 /// must not have served requests since, or peers would have recorded newer positions.
-pub fn demote_rolled_back<'a>(topology: &'a Topology, before: &'a [u64]) -> BoxFuture<'a, ()> {
+pub(crate) fn demote_rolled_back<'a>(
+    topology: &'a Topology,
+    before: &'a [u64],
+) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         for (handle, before) in topology.local_handles().zip(before) {
             let expected = position_seen_by_peers(topology, &handle.identity());
@@ -79,7 +82,7 @@ pub fn demote_rolled_back<'a>(topology: &'a Topology, before: &'a [u64]) -> BoxF
 /// # Errors
 ///
 /// Fails if the drive cannot be written.
-pub fn accept_stale_drive(drive: &LocalDrive) -> BoxFuture<'_, Result<(), drive::Error>> {
+pub(crate) fn accept_stale_drive(drive: &LocalDrive) -> BoxFuture<'_, Result<(), drive::Error>> {
     Box::pin(async move {
         let position = drive.log_positions().0.saturating_add(POSITION_JUMP);
         drive.advance_log_past(position).await?;

@@ -94,7 +94,7 @@ impl SecretLocation {
     /// # Errors
     ///
     /// Fails if the secret is present but cannot be read or used.
-    pub fn load_external(&self) -> Result<Option<ClusterSecret>, SecretError> {
+    pub(crate) fn load_external(&self) -> Result<Option<ClusterSecret>, SecretError> {
         match self {
             Self::Configured(configured) => Ok(Some(configured.clone())),
             Self::File(path) => read(path).map_err(|source| state_dir_error(path, source)),

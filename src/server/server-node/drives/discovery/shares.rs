@@ -68,7 +68,7 @@ pub(super) fn share_holders(topology: &Topology, state: &State) -> Vec<Arc<Drive
 }
 
 /// Redistributes the shares to match the current pools.
-pub fn update_shares<'a>(
+pub(crate) fn update_shares<'a>(
     topology: &'a Arc<Topology>,
     cluster_state: &'a ClusterState,
 ) -> BoxFuture<'a, ()> {
