@@ -231,7 +231,10 @@ async fn stale_drive_does_not_restore_truncated_entries() {
 
 #[tokio::test(start_paused = true)]
 async fn purge_waits_for_durable_snapshot() {
-    let intact = encode(&StateImage::default()).unwrap();
+    let intact = EncodedSnapshot::build(&StateImage::default())
+        .unwrap()
+        .image
+        .to_vec();
     for (image, purged) in [(intact, Some(log_id(1, 1, 9))), (b"torn".to_vec(), None)] {
         let drives = Drives::new();
         let (mut log, mut machine) = drives.open().await;

@@ -37,7 +37,11 @@ async fn change_through_any_node_is_visible_on_all() {
             last = epoch.as_u64();
             for other in 1..=3 {
                 let view = cluster.node(other).view();
-                assert_eq!(view.buckets[&name].id().as_u64(), last, "node {other}");
+                assert_eq!(
+                    view.buckets[&name].created_epoch().as_u64(),
+                    last,
+                    "node {other}"
+                );
             }
         }
     }

@@ -76,7 +76,7 @@ async fn committed_changes_survive_power_loss() {
         before
             .buckets
             .values()
-            .all(|bucket| bucket.id().as_u64() < later.as_u64())
+            .all(|bucket| bucket.created_epoch().as_u64() < later.as_u64())
     );
 }
 
@@ -266,7 +266,10 @@ async fn backup_is_restored_over_unreadable_state() {
         drives.iter().for_each(|drive| drive.crash());
         let handle = open(&drives, &secret).await.unwrap();
         let view = handle.view();
-        assert_eq!(view.buckets["first"].id().as_u64(), first.as_u64());
+        assert_eq!(
+            view.buckets["first"].created_epoch().as_u64(),
+            first.as_u64()
+        );
         assert_eq!((view.buckets.len(), view.leases.len()), (1, 0));
         let again = handle.propose(create("lost")).await.unwrap();
         assert_eq!(again.generation(), generation);
@@ -291,7 +294,10 @@ async fn restore_keeps_buckets_created_after_backup() {
     local.force_new_cluster(1, state, 0).await.unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     let view = handle.view();
-    assert_eq!(view.buckets["since"].id().as_u64(), since.as_u64());
+    assert_eq!(
+        view.buckets["since"].created_epoch().as_u64(),
+        since.as_u64()
+    );
     assert!(view.buckets.contains_key("first") && view.generation == 1);
     // Sessions revoked after the backup must stay revoked.
     let restore_epoch = Epoch::new(view.generation, 0).as_u64();

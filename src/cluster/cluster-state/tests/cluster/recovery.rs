@@ -125,7 +125,7 @@ async fn all_nodes_join_recovered_survivor() {
     cluster.start(3).await;
     cluster.node(3).wait_ready(TIMEOUT).await.unwrap();
     assert_eq!(cluster.node(3).view(), cluster.node(1).view());
-    let created = cluster.node(1).view().buckets["all-1"].id();
+    let created = cluster.node(1).view().buckets["all-1"].created_epoch();
     assert!(created.as_u64() > last.as_u64(), "epochs must increase");
 }
 
