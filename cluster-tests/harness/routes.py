@@ -149,6 +149,8 @@ ADMIN = [
     ("GET", "metrics-history", "", "ServerInfo Prometheus"),
     ("GET", "top/users", "", "ServerInfo ConfigUpdate"),
     ("GET", "top/buckets", "", "ServerInfo ConfigUpdate"),
+    ("GET", "jobs", "", "Heal"),
+    ("POST", "jobs", "", "ConfigUpdate"),
     ("GET", "rate-limits", "", "ServerInfo ConfigUpdate"),
     ("PUT", "rate-limits", "user=none", "ConfigUpdate"),
     ("DELETE", "rate-limits", "user=none", "ConfigUpdate"),

@@ -164,6 +164,16 @@ groups:
     expr: increase(sarsen_notify_target_dropped_total{job="sarsen-node"}[15m]) > 0
     labels: {severity: warning}
     annotations: {summary: "{{ $labels.server }} dropped events for {{ $labels.target_id }}"}
+  - alert: SarsenJobPaused
+    expr: max by (kind) (sarsen_job_state{job="sarsen-node", state="paused"}) > 0
+    for: 6h
+    labels: {severity: warning}
+    annotations: {summary: "The background job {{ $labels.kind }} is still paused"}
+  - alert: SarsenJobFailing
+    expr: sarsen_job_state{job="sarsen-node", state="retrying"} > 0
+    for: 15m
+    labels: {severity: warning}
+    annotations: {summary: "The background job {{ $labels.kind }} keeps failing on {{ $labels.server }}"}
   - alert: SarsenAuthFailures
     expr: rate(minio_s3_requests_rejected_auth_total{job="sarsen-node"}[5m]) > 1
     for: 10m

@@ -9,6 +9,8 @@ from playwright.sync_api import expect
 
 from harness import USER, wait_until
 from harness.tenants import Tenant
+from harness.admin_api import admin_request
+from harness.jobs import Job, create_items
 
 
 def test_requests_appear_in_the_trace_and_the_charts(server, console):
@@ -82,3 +84,23 @@ def test_a_busy_user_is_limited_from_the_ranking(server, console):
     console.click(f"Remove the limit of {tenant.name}")
     console.click("Remove limit")
     console.expect_text("No rate limits")
+
+
+def test_a_background_job_is_watched_throttled_and_paused(server, console):
+    bucket = server.bucket()
+    create_items(server.client().put_object, bucket)
+    console.goto("/activity/background")
+    console.click("Change the speed of manual-heal")
+    console.page.get_by_label("Percent of the time").fill("2")
+    console.click("Save speed")
+    row = console.row("manual-heal")
+    expect(row).to_contain_text("2%")
+    admin_request(server, "POST", f"heal/{bucket}", b'{"recursive": true}')
+    expect(row).to_contain_text("Running")
+    console.audit("background-jobs")
+    console.click("Pause manual-heal")
+    console.click("Pause job")
+    expect(row).to_contain_text("Paused")
+    Job(server, "manual-heal").control("speed")
+    console.click("Resume manual-heal")
+    expect(row).to_contain_text("Idle")

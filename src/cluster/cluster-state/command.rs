@@ -14,6 +14,7 @@ use crate::command_error::CommandError;
 use crate::credential::Credential;
 use crate::format_level::LeveledCommand;
 use crate::identities::{AssignMode, IdentityChange};
+use crate::jobs::JobsChange;
 use crate::keys::KeysChange;
 use crate::limits::{Limits, Principal};
 use crate::node_ca::NodeCa;
@@ -194,6 +195,8 @@ pub enum Command {
     SetRollouts(Box<RolloutState>),
     /// Changes the primary or the standby site.
     Sites(SiteChange),
+    /// Changes a control or checkpoint of background jobs.
+    Jobs(JobsChange),
     /// Sets or removes the rate limit of a user or bucket.
     SetRateLimit {
         /// Whether `name` is a user or a bucket.
@@ -270,6 +273,7 @@ impl Command {
             | Self::SetNodeCa(_)
             | Self::SetRollouts(_)
             | Self::Sites(_)
+            | Self::Jobs(_)
             | Self::SetRateLimit { .. }
             | Self::RaiseFormatLevel { .. }
             | Self::AddSessionKey { .. } => self,

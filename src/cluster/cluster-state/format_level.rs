@@ -112,7 +112,7 @@ impl Command {
             | Self::RevokeSessionKeys
             | Self::SetNodeCa(..)
             | Self::SetRollouts(_)
-            | Self::Sites(_)
+            | Self::Sites(_) | Self::Jobs(_)
             | Self::SetRateLimit { .. }
             | Self::RaiseFormatLevel { .. } => FormatLevel::BASELINE,
         }

@@ -80,6 +80,8 @@ pub struct RewrapProgress {
     pub state: RewrapJobState,
     /// The last bucket and key whose versions were all processed.
     pub after: Option<(String, String)>,
+    /// The number of processed versions.
+    pub scanned: u64,
     /// The number of re-wrapped versions.
     pub rewrapped: u64,
     /// The number of versions and incomplete uploads that could not be re-wrapped.

@@ -56,6 +56,7 @@ mod golden;
 mod handle;
 mod identities;
 mod indexed_map;
+mod jobs;
 mod keys;
 mod limits;
 mod links;
@@ -102,6 +103,7 @@ pub use identities::{
     Suspension, User, is_distinguished_name,
 };
 pub use indexed_map::{IndexKey, IndexedMap, IndexedRecord, Usage};
+pub use jobs::{Jobs, JobsChange};
 pub use keys::{
     KeyRotateSpec, KeysChange, MasterKeyState, RewrapJob, RewrapJobState, RewrapProgress,
 };

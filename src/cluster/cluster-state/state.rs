@@ -16,6 +16,7 @@ use crate::command_error::CommandError;
 use crate::credential::Credential;
 use crate::identities::{Identities, IdentityChange};
 use crate::indexed_map::IndexedMap;
+use crate::jobs::Jobs;
 use crate::keys::MasterKeyState;
 use crate::node_ca::NodeCa;
 use crate::pools::Pools;
@@ -148,6 +149,9 @@ pub struct State {
     /// The quotas of deleted buckets, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retained_quotas: Shared<Vec<RetainedQuota>>,
+    /// The controls and checkpoints of background jobs.
+    #[serde(default, skip_serializing_if = "Jobs::is_initial")]
+    pub jobs: Shared<Jobs>,
 }
 
 impl State {
@@ -224,6 +228,7 @@ impl State {
             Command::SetNodeCa(next) => self.node_ca.advance_to(next)?,
             Command::SetRollouts(next) => self.set_rollouts(next)?,
             Command::Sites(change) => self.apply_site_change(change)?,
+            Command::Jobs(change) => self.jobs.make_mut().apply(change),
             Command::SetRateLimit { scope, name, limit } => {
                 self.set_rate_limit(*scope, name, *limit)
             }

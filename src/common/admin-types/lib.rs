@@ -37,6 +37,7 @@ pub mod history;
 pub mod iam;
 pub mod iam_archive;
 pub mod info;
+pub mod jobs;
 pub mod kms;
 pub mod lifecycle;
 pub mod links;

@@ -1,14 +1,18 @@
 //! Tracks the heal jobs that were started through this node's admin API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::{HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey};
-use cluster_state::{ClusterState, State};
-use maintenance::{HealJob, KeyHealResult};
+use admin_types::jobs::JobKind;
+use cluster_state::ClusterState;
+use futures_util::future::BoxFuture;
+use maintenance::{
+    Extent, HealJob, Job, JobError, JobRunner, KeyHealResult, LocalCheckpoint, Progress, Step,
+};
 use parking_lot::Mutex;
-use server_host::clock_ms;
+use serde::{Deserialize, Serialize};
 use store::{HealDepth, Store};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
@@ -28,14 +32,27 @@ const FINISHED_JOB_TTL: Duration = Duration::from_secs(600);
 pub struct HealJobs {
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
+    runner: Arc<JobRunner>,
     jobs: Mutex<BTreeMap<String, JobEntry>>,
+    running: watch::Sender<SavedJobs>,
 }
 
-/// How a job checks and repairs keys.
-#[derive(Clone, Copy)]
-struct JobOptions {
-    depth: HealDepth,
+/// The running jobs by token, as stored on the node's drives.
+type SavedJobs = BTreeMap<String, SavedJob>;
+
+/// The parameters and position of a job.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct SavedJob {
+    bucket: Option<String>,
+    prefix: String,
+    include_objects: bool,
+    deep: bool,
     dry_run: bool,
+    started_ms: u64,
+    /// The last processed bucket and key.
+    after: Option<(String, String)>,
+    done: u64,
+    failed: u64,
 }
 
 struct JobEntry {
@@ -49,12 +66,38 @@ struct JobEntry {
 
 impl HealJobs {
     /// Creates a registry without jobs.
-    pub fn new(cluster_state: &Arc<ClusterState>, store: &Arc<Store>) -> Self {
+    pub fn new(
+        cluster_state: &Arc<ClusterState>,
+        store: &Arc<Store>,
+        runner: &Arc<JobRunner>,
+    ) -> Self {
         Self {
             cluster_state: Arc::clone(cluster_state),
             store: Arc::clone(store),
+            runner: Arc::clone(runner),
             jobs: Mutex::default(),
+            running: watch::Sender::default(),
         }
+    }
+
+    /// Resumes the jobs of the previous process, and then stores every change. Never returns.
+    pub fn run(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut checkpoint =
+                LocalCheckpoint::<SavedJobs>::load(&self.store, "jobs/manual-heal").await;
+            for (token, saved) in checkpoint.get() {
+                let job = self.spawn(token.clone(), saved.clone(), true);
+                self.jobs.lock().insert(token.clone(), job);
+            }
+            let mut changes = self.running.subscribe();
+            changes.mark_changed();
+            while changes.changed().await.is_ok() {
+                let running = changes.borrow_and_update().clone();
+                if let Err(error) = checkpoint.save(&self.store, running).await {
+                    tracing::warn!(%error, "failed to save heal jobs");
+                }
+            }
+        })
     }
 
     /// Starts, polls or stops a job. Must be called within a tokio runtime.
@@ -71,16 +114,16 @@ impl HealJobs {
                 dry_run,
                 force,
             } => {
-                let depth = if deep {
-                    HealDepth::Shards
-                } else {
-                    HealDepth::Records
+                let saved = SavedJob {
+                    bucket: scope.bucket.clone(),
+                    prefix: scope.prefix.clone(),
+                    include_objects,
+                    deep,
+                    dry_run,
+                    started_ms: self.cluster_state.now().as_millis(),
+                    ..SavedJob::default()
                 };
-                self.start(
-                    scope,
-                    include_objects.then_some(JobOptions { depth, dry_run }),
-                    force,
-                )
+                self.start(scope, saved, force)
             }
             HealRequest::Status(token) => self.poll(&token),
             HealRequest::Stop(scope) => self.stop(&scope),
@@ -90,7 +133,7 @@ impl HealJobs {
     fn start(
         &self,
         scope: HealScope,
-        options: Option<JobOptions>,
+        saved: SavedJob,
         force: bool,
     ) -> Result<HealReport, HealJobError> {
         let state = self.cluster_state.view();
@@ -111,13 +154,78 @@ impl HealJobs {
                 return Err(HealJobError::AlreadyRunning);
             }
             job.task.abort();
+            remove_saved(&self.running, &token);
             jobs.remove(&token);
         }
         let token = format!("{:016x}", random().map_or(0, u64::from_be_bytes));
-        let job = JobEntry::spawn(Arc::clone(&self.store), state, scope, options);
+        let job = self.spawn(token.clone(), saved, false);
         let report = job.report(&token, HealState::Running);
         jobs.insert(token, job);
         Ok(report)
+    }
+
+    fn spawn(&self, token: String, saved: SavedJob, is_resumed: bool) -> JobEntry {
+        let scope = HealScope {
+            bucket: saved.bucket.clone(),
+            prefix: saved.prefix.clone(),
+        };
+        let started_ms = saved.started_ms;
+        let (results, keys) = channel(PENDING_RESULTS_MAX);
+        let (outcome, state_rx) = watch::channel((HealState::Running, Instant::now()));
+        let state = self.cluster_state.view();
+        let store = Arc::clone(&self.store);
+        let runner = Arc::clone(&self.runner);
+        let running = self.running.clone();
+        running.send_modify(|jobs| drop(jobs.insert(token.clone(), saved.clone())));
+        let task = tokio::spawn(async move {
+            let (first_bucket, last_key) = saved.after.clone().unwrap_or_default();
+            let depth = if saved.deep {
+                HealDepth::Shards
+            } else {
+                HealDepth::Records
+            };
+            let mut buckets = VecDeque::new();
+            let mut extent = Extent::Unknown;
+            for (name, bucket) in state.buckets.iter_from(&first_bucket) {
+                if !saved.include_objects || saved.bucket.as_ref().is_some_and(|only| only != name)
+                {
+                    continue;
+                }
+                let mut job = HealJob::new(&store, bucket.id(), &saved.prefix, depth)
+                    .with_dry_run(saved.dry_run);
+                if *name == first_bucket {
+                    job.start_after(&last_key);
+                }
+                buckets.push_back((name.as_str(), job));
+                extent = Extent::Objects(saved.bucket.as_ref().map(|_| bucket.id()));
+            }
+            let target = saved
+                .bucket
+                .as_ref()
+                .map(|bucket| format!("{bucket}/{}", saved.prefix));
+            let job = ManualHeal {
+                token,
+                running,
+                buckets,
+                extent,
+                is_resumed,
+                unsent: Vec::new(),
+                results: Some(results),
+                unreported_failures: saved.failed,
+                saved,
+                outcome,
+            };
+            runner
+                .run(JobKind::ManualHeal, &target.unwrap_or_default(), job)
+                .await;
+        });
+        JobEntry {
+            scope,
+            started_ms,
+            keys,
+            state: state_rx,
+            task: task.abort_handle(),
+        }
     }
 
     fn poll(&self, token: &str) -> Result<HealReport, HealJobError> {
@@ -138,6 +246,7 @@ impl HealJobs {
         let token = find_job_to_stop(&jobs, scope).ok_or(HealJobError::NoSuchJob)?;
         let job = jobs.remove(&token).ok_or(HealJobError::NoSuchJob)?;
         job.task.abort();
+        remove_saved(&self.running, &token);
         let reason = "stopped by an operator".to_owned();
         Ok(job.report(&token, HealState::Stopped(reason)))
     }
@@ -151,34 +260,6 @@ fn find_job_to_stop(jobs: &BTreeMap<String, JobEntry>, scope: &HealScope) -> Opt
 }
 
 impl JobEntry {
-    /// Spawns the job. Without `options` it checks no keys and finishes immediately.
-    fn spawn(
-        store: Arc<Store>,
-        state: Arc<State>,
-        scope: HealScope,
-        options: Option<JobOptions>,
-    ) -> Self {
-        let (results, keys) = channel(PENDING_RESULTS_MAX);
-        let (state_tx, state_rx) = watch::channel((HealState::Running, Instant::now()));
-        let target = scope.clone();
-        let task = tokio::spawn(async move {
-            let healed = match options {
-                Some(options) => run_job(&store, &state, &target, options, results).await,
-                None => Ok(()),
-            };
-            let stopped = |error: store::Error| HealState::Stopped(error.to_string());
-            let outcome = healed.map_or_else(stopped, |()| HealState::Finished);
-            state_tx.send_replace((outcome, Instant::now()));
-        });
-        Self {
-            scope,
-            started_ms: clock_ms(),
-            keys,
-            state: state_rx,
-            task: task.abort_handle(),
-        }
-    }
-
     fn is_running(&self) -> bool {
         self.state.borrow().0 == HealState::Running
     }
@@ -197,31 +278,105 @@ impl JobEntry {
     }
 }
 
-async fn run_job(
-    store: &Store,
-    state: &State,
-    scope: &HealScope,
-    options: JobOptions,
-    results: Sender<HealedKey>,
-) -> Result<(), store::Error> {
-    let mut is_reporting = true;
-    for (name, bucket) in &state.buckets {
-        if scope.bucket.as_ref().is_some_and(|target| target != name) {
-            continue;
+fn remove_saved(running: &watch::Sender<SavedJobs>, token: &str) {
+    running.send_if_modified(|jobs| jobs.remove(token).is_some());
+}
+
+/// The steps of one job.
+struct ManualHeal<'a> {
+    token: String,
+    saved: SavedJob,
+    running: watch::Sender<SavedJobs>,
+    /// The unfinished buckets.
+    buckets: VecDeque<(&'a str, HealJob<'a>)>,
+    extent: Extent,
+    /// After a restart, no client may be left to receive an error, so the job retries instead.
+    is_resumed: bool,
+    unsent: Vec<HealedKey>,
+    /// `None` once the client has stopped fetching results.
+    results: Option<Sender<HealedKey>>,
+    /// The failed keys that the client may not have seen.
+    unreported_failures: u64,
+    outcome: watch::Sender<(HealState, Instant)>,
+}
+
+impl ManualHeal<'_> {
+    fn finish(&self, state: HealState) -> Step {
+        tracing::info!(
+            objects = self.saved.done,
+            failed = self.saved.failed,
+            ?state,
+            "heal job ended"
+        );
+        remove_saved(&self.running, &self.token);
+        self.outcome.send_replace((state, Instant::now()));
+        Step::Exit
+    }
+}
+
+impl Job for ManualHeal<'_> {
+    async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
+        progress.set(self.saved.done, self.extent.clone());
+        for key in self.unsent.drain(..) {
+            let has_failed = key.healthy_drives.is_err();
+            if let Some(results) = &self.results
+                && let Ok(Ok(())) = timeout(RESULT_FETCH_TIMEOUT, results.send(key)).await
+            {
+                continue;
+            }
+            self.results = None;
+            self.unreported_failures += u64::from(has_failed);
         }
-        let mut job = HealJob::new(store, bucket.id(), &scope.prefix, options.depth)
-            .with_dry_run(options.dry_run);
-        while let Some(outcome) = job.heal_batch().await? {
-            for key in outcome.into_iter().map(|outcome| to_result(name, outcome)) {
-                is_reporting = is_reporting
-                    && matches!(
-                        timeout(RESULT_FETCH_TIMEOUT, results.send(key)).await,
-                        Ok(Ok(()))
-                    );
+        Ok(())
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
+        let Some((bucket, job)) = self.buckets.front_mut() else {
+            return Ok(self.finish(match self.unreported_failures {
+                0 => HealState::Finished,
+                count => HealState::Stopped(format!(
+                    "{count} objects failed, and their results were discarded; run the heal again"
+                )),
+            }));
+        };
+        match job.heal_batch().await {
+            Ok(Some(batch)) => self
+                .unsent
+                .extend(batch.into_iter().map(|result| to_result(bucket, result))),
+            Ok(None) => drop(self.buckets.pop_front()),
+            Err(error) if self.is_resumed => return Err(error.into()),
+            Err(error) => {
+                progress.record_errors(1, &error);
+                return Ok(self.finish(HealState::Stopped(error.to_string())));
             }
         }
+        for HealedKey {
+            bucket,
+            key,
+            healthy_drives,
+            ..
+        } in &self.unsent
+        {
+            if let Err(error) = healthy_drives {
+                progress.record_errors(1, format!("{bucket}/{key}: {error}"));
+                self.saved.failed += 1;
+            }
+            progress.advance(1);
+            self.saved.done += 1;
+            self.saved.after = Some((bucket.clone(), key.clone()));
+        }
+        Ok(Step::Continue)
     }
-    Ok(())
+
+    async fn checkpoint(&mut self, _: &Progress) -> Result<(), JobError> {
+        self.running.send_modify(|jobs| {
+            // A job that was stopped must not be saved again.
+            if let Some(saved) = jobs.get_mut(&self.token) {
+                saved.clone_from(&self.saved);
+            }
+        });
+        Ok(())
+    }
 }
 
 /// The result for a key with a version that cannot be reconstructed.
@@ -229,7 +384,8 @@ const LOST: &str = "a version is lost: not enough valid shards";
 /// The result for a key with an undecidable version.
 const UNDECIDABLE: &str = "a version is undecidable: an interrupted write needs offline drives";
 
-fn to_result(bucket: &str, (key, header, healed): KeyHealResult) -> HealedKey {
+fn to_result(bucket: &str, result: KeyHealResult) -> HealedKey {
+    let (key, header, healed) = result;
     let geometry = header.geometry;
     let healthy = |missing: usize| geometry.drives() - missing.min(geometry.drives());
     HealedKey {

@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod drives;
 pub mod fault_tolerance;
 pub mod heal_jobs;
+mod job_report;
 pub mod keyring;
 pub mod local_node;
 pub mod maintenance_context;

@@ -76,6 +76,8 @@ pub struct LocalNode {
     pub keyring: Arc<Keyring>,
     /// The outgoing bucket replication.
     pub replicator: Arc<replication::Replicator>,
+    /// Runs the background jobs.
+    pub jobs: Arc<maintenance::JobRunner>,
     /// Whether every upload needs the default master key.
     pub encrypts_by_default: bool,
     /// The progress of heal scans and scrubs.
@@ -525,6 +527,7 @@ impl MonitoredNode for LocalNode {
             snapshots: self.cluster_state.snapshot_stats(),
             certificate_expiry_s: self.certificate_expiry_s(),
             replication: self.replicator.report(None).targets,
+            jobs: self.jobs.report(&|_| None),
             sites: self.replicator.local_site_status(),
             heal: self.heal_metrics(&peers),
             lifecycle: self.store.counters().lifecycle(),

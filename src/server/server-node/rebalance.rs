@@ -1,19 +1,16 @@
-//! Assigns slots to pools and migrates their keys (decision 0010).
+//! Assigns slots to pools (decision 0010). A job in `maintenance` then moves their keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{
-    ClusterState, Command, CommandError, MigrationStats, PoolChange, Pools, ProposeError, State,
-};
+use cluster_state::{ClusterState, Command, CommandError, PoolChange, Pools, ProposeError, State};
 use futures_util::future::BoxFuture;
-use maintenance::migrate_keys;
 use membership::NodeDriveStatus;
 use placement::{PoolCapacity, PoolStrength};
 use store::Store;
-use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval};
 use types::Slot;
 
 use crate::bucket_usage::UsageSnapshot;
@@ -22,13 +19,8 @@ use crate::drives::pool_capacity::pool_capacities;
 use crate::drives::status::reported_health;
 use crate::local_node::{LocalNode, all_drives};
 
-/// Delay after a pass that moved nothing, for example because of an offline drive or an open
-/// upload.
-const STALLED_RETRY_DELAY: Duration = Duration::from_secs(20);
 /// Interval for checking whether slots need to move.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a node reports the progress of a running move to the cluster state.
-const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// A pool is nearly full when its free space is below its total divided by this.
 const NEARLY_FULL_DIVISOR: u64 = 20;
 /// A nearly full pool triggers a rebalance only if at least this many slots would move.
@@ -123,8 +115,7 @@ pub fn check_can_fill(node: &LocalNode, pool: u16) -> Result<(), String> {
     })
 }
 
-/// Assigns slots to pools while this node leads, and migrates the keys of the slots that it leases.
-/// Never returns.
+/// Assigns slots to pools while this node leads. Never returns.
 pub fn run(
     topology: Arc<Topology>,
     cluster_state: Arc<ClusterState>,
@@ -135,7 +126,7 @@ pub fn run(
     Box::pin(async move {
         let mut ticks = interval(POLL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (mut next, mut reversed) = (Instant::now(), BTreeSet::new());
+        let mut reversed = BTreeSet::new();
         loop {
             ticks.tick().await;
             if let Err(error) = cluster_state.refresh_pools().await {
@@ -143,7 +134,6 @@ pub fn run(
             }
             let state = cluster_state.view();
             if state.pools.is_migration_paused() {
-                next = Instant::now();
                 continue;
             }
             if (state.pools.needs_rebalance || !state.pools.slot_owners.is_empty())
@@ -166,52 +156,8 @@ pub fn run(
                     );
                 }
             }
-            if store.migrator().is_migrating() && Instant::now() >= next {
-                let moved = migrate_with_progress(&cluster_state, &store).await;
-                let pause = match moved {
-                    Ok(true) => Duration::ZERO,
-                    Ok(false) | Err(_) => STALLED_RETRY_DELAY,
-                };
-                next = Instant::now() + pause;
-                log_failure(moved.map(drop));
-            }
         }
     })
-}
-
-/// Runs one pass over the keys to move, and reports its progress to the cluster state.
-async fn migrate_with_progress(
-    cluster_state: &ClusterState,
-    store: &Store,
-) -> Result<bool, ProposeError> {
-    let (finished, from_ms) = (Notify::new(), cluster_state.now().as_millis());
-    let pass = async {
-        let moved = migrate_keys(cluster_state, store).await;
-        finished.notify_one();
-        moved
-    };
-    let reports = async {
-        let mut is_finished = false;
-        while !is_finished {
-            is_finished = timeout(PROGRESS_INTERVAL, finished.notified())
-                .await
-                .is_ok();
-            for (pool, [objects, versions, bytes]) in store.counters().take_unreported_moves() {
-                let moved = MigrationStats {
-                    objects,
-                    versions,
-                    bytes,
-                    from_ms,
-                    until_ms: cluster_state.now().as_millis(),
-                };
-                let progress = Command::Pools(PoolChange::Progress { pool, moved });
-                if let Err(error) = cluster_state.propose(progress).await {
-                    tracing::debug!(pool, %error, "failed to report pool migration progress");
-                }
-            }
-        }
-    };
-    tokio::join!(pass, reports).0
 }
 
 /// Returns the strength of each listed pool under the current storage class settings.

@@ -139,11 +139,18 @@ pub(crate) fn scan_progress(
     } else {
         scanned
     };
-    // A node scans only the slots that it holds.
+    estimate_progress(
+        stats.scan_elapsed(),
+        scanned,
+        estimate_leased_keys(store, drives),
+    )
+}
+
+/// Estimates the number of keys in the slots that this node holds.
+pub(crate) fn estimate_leased_keys(store: &Store, drives: Vec<NodeDriveStatus>) -> u64 {
     let held = (0..Slot::COUNT).filter(|slot| store.holds_lease(Slot::new(*slot)));
     let expected = estimate_key_count(drives.into_iter()).saturating_mul(held.count() as u64);
-    let expected = expected.div_ceil(Slot::COUNT.into());
-    estimate_progress(stats.scan_elapsed(), scanned, expected)
+    expected.div_ceil(Slot::COUNT.into())
 }
 
 fn estimate_progress(elapsed: Duration, scanned: u64, expected: u64) -> ScanProgress {
@@ -163,7 +170,7 @@ fn estimate_progress(elapsed: Duration, scanned: u64, expected: u64) -> ScanProg
 
 /// Estimates the number of keys from the largest index in each set. Errs high, because a key may
 /// have several entries.
-fn estimate_key_count(drives: impl Iterator<Item = NodeDriveStatus>) -> u64 {
+pub(crate) fn estimate_key_count(drives: impl Iterator<Item = NodeDriveStatus>) -> u64 {
     let mut sets: BTreeMap<(u16, u16), u64> = BTreeMap::new();
     for drive in drives {
         let largest = sets.entry((drive.pool, drive.set)).or_default();

@@ -74,9 +74,10 @@ impl LogBuffer {
 
 /// Maps log targets (module paths) to trace kinds. The first matching prefix wins, and `server`
 /// covers all `server-*` crates.
-const TRACE_KINDS: [(&str, Option<TraceKind>); 9] = [
+const TRACE_KINDS: [(&str, Option<TraceKind>); 10] = [
     ("kms", Some(TraceKind::Kms)),
     ("maintenance::rewrap", Some(TraceKind::Kms)),
+    ("maintenance::migration", Some(TraceKind::Rebalance)),
     ("store::migration", Some(TraceKind::Rebalance)),
     ("store::store::migrator", Some(TraceKind::Rebalance)),
     ("server_node::rebalance", Some(TraceKind::Rebalance)),

@@ -299,6 +299,7 @@ mod tests {
                 certificate_expiry_s: None,
                 heal,
                 replication: Vec::new(),
+                jobs: Vec::new(),
                 sites: Default::default(),
                 lifecycle: store::LifecycleStats::default(),
                 queue: Vec::new(),

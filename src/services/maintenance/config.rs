@@ -5,16 +5,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// Duty cycles and intervals of the maintenance tasks.
-///
-/// Duty cycles adapt to load: when clients keep the drives busy, each step takes longer, and so
-/// does the pause after it.
+/// The schedules of the maintenance jobs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MaintenanceConfig {
-    /// Percentage of time spent on healing and heal scans, from 1 to 100. A heal scan is not
-    /// throttled while there are no clients.
-    pub heal_duty_percent: u32,
-    /// Percentage of time spent on scrubbing, from 1 to 100.
+    /// Percentage of time spent on scrubbing, from 1 to 100, unless `admin jobs` overrides it.
     pub scrub_duty_percent: u32,
     /// Time from the end of one scrub to the start of the next.
     pub scrub_interval: Duration,
@@ -29,11 +23,9 @@ pub struct MaintenanceConfig {
 }
 
 impl Default for MaintenanceConfig {
-    /// Heals 50% of the time, scrubs 5% of the time with a week between scrubs, and expires uploads
-    /// after a day.
+    /// Scrubs 5% of the time with a week between scrubs, and expires uploads after a day.
     fn default() -> Self {
         Self {
-            heal_duty_percent: 50,
             scrub_duty_percent: 5,
             scrub_interval: Duration::from_secs(7 * 24 * 3600),
             upload_max_age: Duration::from_secs(24 * 3600),
@@ -82,17 +74,6 @@ impl MaintenanceConfigWatch {
     }
 }
 
-/// Sleeps long enough that the work since `started` takes up `duty_percent` of the total time.
-pub(crate) async fn throttle(started: Instant, duty_percent: u32) {
-    let duty_percent = duty_percent.clamp(1, 100);
-    let delay = started.elapsed() * (100 - duty_percent) / duty_percent;
-    if delay.is_zero() {
-        tokio::task::yield_now().await;
-    } else {
-        sleep(delay).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -121,21 +102,6 @@ mod tests {
                 started.elapsed().as_secs(),
                 total_hours * 3600,
                 "{new_hours}"
-            );
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn throttle_enforces_duty_cycle() {
-        for (duty_percent, pause_ms) in [(50, 100), (10, 900), (100, 0), (0, 9_900), (200, 0)] {
-            let started = Instant::now();
-            sleep(Duration::from_millis(100)).await;
-            let worked = Instant::now();
-            throttle(started, duty_percent).await;
-            assert_eq!(
-                worked.elapsed(),
-                Duration::from_millis(pause_ms),
-                "{duty_percent}"
             );
         }
     }

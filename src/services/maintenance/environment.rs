@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use admin_types::jobs::JobControls;
 use cluster_state::{ClusterState, ClusterTime, system_clock};
 use store::ClusterClock;
 use types::Timestamp;
@@ -21,6 +22,11 @@ pub trait ClusterEnvironment: Send + Sync {
     /// Returns whether any node is serving a client or recently did. All nodes matter, because they
     /// share the drives.
     fn has_active_clients(&self) -> bool;
+
+    /// Returns the operators' settings for background jobs.
+    fn job_controls(&self) -> JobControls {
+        JobControls::default()
+    }
 }
 
 /// Assumes that the clock is correct and that clients are always active.

@@ -1,32 +1,110 @@
 //! Expiry of abandoned multipart uploads.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::Store;
+use admin_types::jobs::JobKind;
+use serde::{Deserialize, Serialize};
+use store::{AbortedPage, Store};
+use tokio::time::{Instant, sleep};
 use types::Timestamp;
 
-use crate::config::MaintenanceConfigWatch;
-use crate::environment::ClusterEnvironment;
+use crate::runner::checkpoint::LocalCheckpoint;
+use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 
-/// Periodically aborts uploads that exceed the maximum age.
-pub(crate) async fn run(
-    store: Arc<Store>,
-    mut config_rx: MaintenanceConfigWatch,
-    environment: Arc<dyn ClusterEnvironment>,
-) {
-    loop {
-        let Some(now) = environment.majority_time() else {
-            config_rx.sleep_for(|config| config.poll_interval).await;
-            continue;
-        };
-        let cutoff = expiry_cutoff(now, config_rx.current().upload_max_age);
-        match store.multipart().expire(cutoff, now).await {
-            Ok(0) => {}
-            Ok(aborted) => tracing::info!(uploads = aborted, "aborted expired multipart uploads"),
-            Err(error) => tracing::warn!(%error, "failed to abort expired multipart uploads"),
+/// Periodically aborts the uploads that exceed the maximum age, in the sets assigned to this node.
+pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>) {
+    let checkpoint = LocalCheckpoint::<Option<SetPass>>::load(&store, "jobs/upload-expiry").await;
+    let job = ExpiryJob {
+        runner: &runner,
+        store: &store,
+        pass: checkpoint.get().clone(),
+        checkpoint,
+        finished: BTreeMap::new(),
+    };
+    runner.run(JobKind::UploadExpiry, "", job).await;
+}
+
+/// A pass over the uploads of one set.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct SetPass {
+    set: usize,
+    position: Vec<u8>,
+    scanned: u64,
+    aborted: u64,
+}
+
+struct ExpiryJob<'a> {
+    runner: &'a JobRunner,
+    store: &'a Store,
+    checkpoint: LocalCheckpoint<Option<SetPass>>,
+    pass: Option<SetPass>,
+    /// When the last pass over each set ended.
+    finished: BTreeMap<usize, Instant>,
+}
+
+impl Job for ExpiryJob<'_> {
+    async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
+        loop {
+            let config = self.runner.config.current();
+            if self.pass.is_none() {
+                let sets = self.store.expirer().assigned_sets().into_iter();
+                let oldest = sets.map(|set| (self.finished.get(&set), set)).min();
+                self.pass = oldest
+                    .filter(|(end, _)| {
+                        end.is_none_or(|end| end.elapsed() >= config.expiry_interval)
+                    })
+                    .map(|(_, set)| SetPass {
+                        set,
+                        ..SetPass::default()
+                    });
+            }
+            if let Some(pass) = &self.pass {
+                progress.set(pass.scanned, Extent::Unknown);
+                if self.runner.environment.majority_time().is_some() {
+                    return Ok(());
+                }
+                progress.set_waiting("the clocks of a majority of nodes");
+            }
+            sleep(config.poll_interval).await;
         }
-        config_rx.sleep_for(|config| config.expiry_interval).await;
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
+        let (Some(pass), Some(now)) = (&mut self.pass, self.runner.environment.majority_time())
+        else {
+            return Ok(Step::Continue);
+        };
+        let cutoff = expiry_cutoff(now, self.runner.config.current().upload_max_age);
+        let page = self
+            .store
+            .multipart()
+            .expire_page(pass.set, &pass.position, cutoff, now)
+            .await;
+        // An unavailable set must not delay the others.
+        let page = page.unwrap_or_else(AbortedPage::from);
+        if let Some(error) = page.errors.last() {
+            tracing::warn!(%error, "failed to abort expired multipart uploads");
+            progress.record_errors(page.errors.len() as u64, error);
+        }
+        progress.advance(page.scanned);
+        pass.scanned += page.scanned;
+        pass.aborted += page.aborted;
+        if let Some(position) = page.next {
+            pass.position = position;
+            return Ok(Step::Continue);
+        }
+        if pass.aborted > 0 {
+            tracing::info!(uploads = pass.aborted, "aborted expired multipart uploads");
+        }
+        self.finished.insert(pass.set, Instant::now());
+        self.pass = None;
+        Ok(Step::PassFinished)
+    }
+
+    async fn checkpoint(&mut self, _: &Progress) -> Result<(), JobError> {
+        self.checkpoint.save(self.store, self.pass.clone()).await
     }
 }
 

@@ -1,12 +1,12 @@
-//! Operator-requested healing, which runs immediately and without throttling.
+//! Heals the keys of one bucket for an operator, a batch at a time.
 
-use std::sync::Arc;
+use std::collections::VecDeque;
 
 use futures_util::future::{BoxFuture, join_all};
-use store::{Error, HealDepth, KeyHealReport, ListedVersion, Store};
+use store::{Error, HealDepth, KeyHealReport, Store};
 use types::{BucketId, ObjectKey, RecordHeader};
 
-use crate::version_pages::VersionPages;
+use crate::version_pages::{KeyVersion, VersionPages};
 
 /// Number of keys healed concurrently, so that their commits share the drives' group commits.
 const BATCH_SIZE: usize = 16;
@@ -21,9 +21,8 @@ pub struct HealJob<'a> {
     depth: HealDepth,
     dry_run: bool,
     pages: VersionPages<'a>,
-    /// The keys of the last page that are still to be healed.
-    pending: Vec<(ObjectKey, RecordHeader)>,
-    last_key: Option<Arc<str>>,
+    /// The rest of the last page.
+    pending: VecDeque<KeyVersion>,
 }
 
 impl<'a> HealJob<'a> {
@@ -35,8 +34,7 @@ impl<'a> HealJob<'a> {
             depth,
             dry_run: false,
             pages: VersionPages::new(store, bucket, prefix),
-            pending: Vec::new(),
-            last_key: None,
+            pending: VecDeque::new(),
         }
     }
 
@@ -44,6 +42,11 @@ impl<'a> HealJob<'a> {
     #[must_use]
     pub fn with_dry_run(self, dry_run: bool) -> Self {
         Self { dry_run, ..self }
+    }
+
+    /// Skips the keys up to and including `key`.
+    pub fn start_after(&mut self, key: &str) {
+        self.pages.start_after(key);
     }
 
     /// Heals the next batch of keys, or returns `None` when finished.
@@ -54,30 +57,36 @@ impl<'a> HealJob<'a> {
     pub fn heal_batch(&mut self) -> BoxFuture<'_, Result<Option<Vec<KeyHealResult>>, Error>> {
         Box::pin(async move {
             while self.pending.is_empty() {
-                let Some(page) = self.pages.next_page().await? else {
+                let Some(mut page) = self.pages.next_page().await? else {
                     return Ok(None);
                 };
-                for entry in page {
-                    if let ListedVersion::Version { key, header, .. } = entry
-                        && self.last_key.as_ref() != Some(&key)
-                    {
-                        self.pending.push((ObjectKey::parse(&key)?, header));
-                        self.last_key = Some(key);
-                    }
+                // Heal covers all versions of a key.
+                page.dedup_by(|next, newest| next.0 == newest.0);
+                if let Some((key, _)) = page.last() {
+                    self.pages.start_after(key);
                 }
+                self.pending = page.into();
             }
-            let batch = self.pending.drain(..self.pending.len().min(BATCH_SIZE));
-            let (store, bucket, depth, dry_run) =
-                (self.store, self.bucket, self.depth, self.dry_run);
-            let heal = |(key, header): (ObjectKey, RecordHeader)| async move {
-                let result = match dry_run {
-                    true => store.healer().dry_run(bucket, &key, depth).await,
-                    false => store.healer().heal(bucket, &key, depth).await,
-                };
-                (key, header, result)
-            };
-            let batch: Vec<_> = batch.map(heal).collect();
-            Ok(Some(join_all(batch).await))
+            let mut heals = Vec::new();
+            let Self {
+                store,
+                bucket,
+                depth,
+                dry_run,
+                ..
+            } = *self;
+            for (key, header) in self.pending.drain(..self.pending.len().min(BATCH_SIZE)) {
+                let key = ObjectKey::parse(&key)?;
+                heals.push(async move {
+                    let result = if dry_run {
+                        store.healer().dry_run(bucket, &key, depth).await
+                    } else {
+                        store.healer().heal(bucket, &key, depth).await
+                    };
+                    (key, header, result)
+                });
+            }
+            Ok(Some(join_all(heals).await))
         })
     }
 }

@@ -4,15 +4,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_types::jobs::JobKind;
 use futures_util::future::join;
-use store::{ScanStats, Store, VerifiedDrive};
+use store::{HealScan, ScanStats, Store, VerifiedDrive};
+use support::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use types::Slot;
 
-use crate::config::{MaintenanceConfigWatch, throttle};
-use crate::environment::ClusterEnvironment;
+use crate::config::MaintenanceConfigWatch;
+use crate::runner::checkpoint::{IndexPosition, LocalCheckpoint};
+use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 use crate::stats::MaintenanceStats;
 
+/// How long an interrupted scan waits for leases after a restart.
+const LEASE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Initial backoff after a scan that left something unhealed.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
 
@@ -21,18 +27,18 @@ const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
 struct ScanSchedule {
     due: bool,
     not_before: Instant,
-    retry_delay: Duration,
+    backoff: Backoff,
     offline_drives: usize,
     /// Whether the last scan found everything healthy.
     healed: bool,
 }
 
 impl ScanSchedule {
-    fn new(now: Instant, offline_drives: usize) -> Self {
+    fn new(now: Instant, offline_drives: usize, max_retry_delay: Duration) -> Self {
         Self {
             due: true,
             not_before: now,
-            retry_delay: MIN_RETRY_DELAY,
+            backoff: Backoff::new(MIN_RETRY_DELAY, max_retry_delay),
             offline_drives,
             healed: false,
         }
@@ -45,7 +51,8 @@ impl ScanSchedule {
             self.due = true;
         }
         if offline_drives < self.offline_drives {
-            (self.not_before, self.retry_delay) = (now, MIN_RETRY_DELAY);
+            self.not_before = now;
+            self.backoff.reset();
         }
         self.offline_drives = offline_drives;
         self.due |= lost_hints;
@@ -54,22 +61,16 @@ impl ScanSchedule {
 
     /// Schedules the next scan from the result of the last one. `all_slots_scanned` is true if
     /// every slot of this process has now been scanned.
-    fn on_scan_finished(
-        &mut self,
-        now: Instant,
-        scan_stats: &ScanStats,
-        all_slots_scanned: bool,
-        max_retry_delay: Duration,
-    ) {
+    fn on_scan_finished(&mut self, now: Instant, scan_stats: &ScanStats, all_slots_scanned: bool) {
         self.healed = scan_stats.is_healed() && all_slots_scanned;
         self.due = !self.healed;
         let needs_confirmation =
             scan_stats.complete && scan_stats.unhealed == 0 && scan_stats.repaired > 0;
         if self.healed || needs_confirmation {
-            (self.not_before, self.retry_delay) = (now, MIN_RETRY_DELAY);
+            self.not_before = now;
+            self.backoff.reset();
         } else {
-            self.not_before = now + self.retry_delay;
-            self.retry_delay = (self.retry_delay * 2).min(max_retry_delay);
+            self.not_before = now + self.backoff.next_delay();
         }
     }
 
@@ -80,15 +81,32 @@ impl ScanSchedule {
 
 /// Runs heal scans when they are due, and publishes the up-to-date drives after each.
 pub(crate) async fn run(
+    runner: Arc<JobRunner>,
     store: Arc<Store>,
-    config_rx: MaintenanceConfigWatch,
     stats: Arc<MaintenanceStats>,
-    environment: Arc<dyn ClusterEnvironment>,
     up_to_date_tx: watch::Sender<Vec<VerifiedDrive>>,
 ) {
+    let config = runner.config.current();
     let persisted = store.healer().load_unhealed().await;
-    let scanning = scan_loop(&store, &config_rx, &stats, &*environment, &up_to_date_tx);
-    join(scanning, persist_unhealed(&store, &config_rx, persisted)).await;
+    let job = HealScanJob {
+        store: &store,
+        stats: &stats,
+        poll_interval: config.poll_interval,
+        up_to_date_tx,
+        checkpoint: LocalCheckpoint::load(&store, "jobs/heal").await,
+        schedule: ScanSchedule::new(
+            Instant::now(),
+            store.offline_drive_count(),
+            config.max_retry_delay,
+        ),
+        damage_changes: 0,
+        pass: None,
+    };
+    join(
+        runner.run(JobKind::Heal, "", job),
+        persist_unhealed(&store, &runner.config, persisted),
+    )
+    .await;
 }
 
 /// Persists the list of bad shards whenever it changes. This runs independently of the scan, which
@@ -104,114 +122,173 @@ async fn persist_unhealed(
     }
 }
 
-async fn scan_loop(
-    store: &Store,
-    config_rx: &MaintenanceConfigWatch,
-    stats: &MaintenanceStats,
-    environment: &dyn ClusterEnvironment,
-    up_to_date_tx: &watch::Sender<Vec<VerifiedDrive>>,
-) {
-    let mut schedule = ScanSchedule::new(Instant::now(), store.offline_drive_count());
-    let mut damage_changes = 0;
-    loop {
-        let changes = store.counters().damage_changes();
-        if std::mem::replace(&mut damage_changes, changes) != changes {
+struct HealScanJob<'a> {
+    store: &'a Store,
+    stats: &'a MaintenanceStats,
+    poll_interval: Duration,
+    up_to_date_tx: watch::Sender<Vec<VerifiedDrive>>,
+    checkpoint: LocalCheckpoint<IndexPosition>,
+    schedule: ScanSchedule,
+    /// The last value of the store's counter.
+    damage_changes: u64,
+    pass: Option<HealPass>,
+}
+
+struct HealPass {
+    scan: HealScan,
+    started: Instant,
+    /// A resumed scan repairs the remaining keys first. Only the scan after it can verify a drive.
+    is_resumed: bool,
+}
+
+impl HealScanJob<'_> {
+    fn is_scan_due(&mut self) -> bool {
+        let now = Instant::now();
+        let changes = self.store.counters().damage_changes();
+        if std::mem::replace(&mut self.damage_changes, changes) != changes {
             // Update the gauges soon, but scan at most a tenth of the time for that.
-            let soon = Instant::now() + stats.scan_elapsed() * 10;
-            schedule.not_before = schedule.not_before.min(soon);
+            let soon = now + self.stats.scan_elapsed() * 10;
+            self.schedule.not_before = self.schedule.not_before.min(soon);
         }
-        if stats.take_scan_awaited() {
-            schedule.not_before = Instant::now();
+        if self.stats.take_scan_awaited() {
+            self.schedule.not_before = now;
         }
-        let lost_hints = store.healer().take_scan_due();
-        if schedule.should_scan(Instant::now(), store.offline_drive_count(), lost_hints) {
-            stats.set_heal_complete(false);
-            let (scan_stats, drives) = scan_once(store, config_rx, stats, environment).await;
-            store.healer().queue_remote_unhealed();
-            up_to_date_tx.send_replace(drives);
-            schedule.on_scan_finished(
-                Instant::now(),
-                &scan_stats,
-                store.healer().all_slots_verified(),
-                config_rx.current().max_retry_delay,
+        let lost_hints = self.store.healer().take_scan_due();
+        self.schedule
+            .should_scan(now, self.store.offline_drive_count(), lost_hints)
+    }
+
+    fn publish_heal_complete(&self) {
+        let is_complete = self
+            .schedule
+            .is_heal_complete(self.store.healer().is_degraded());
+        self.stats.set_heal_complete(is_complete);
+        if is_complete {
+            self.store.healer().clear_under_replicated();
+        }
+    }
+
+    fn finish_scan(&mut self, scan: &HealScan) {
+        let healer = self.store.healer();
+        let found = scan.stats();
+        self.stats.record_scan_end(&found, scan.is_partial());
+        healer.queue_remote_unhealed();
+        self.up_to_date_tx
+            .send_replace(scan.verified_drives().to_vec());
+        self.schedule
+            .on_scan_finished(Instant::now(), &found, healer.all_slots_verified());
+        self.publish_heal_complete();
+        if self.schedule.healed {
+            // Other nodes may still be healing their keys.
+            tracing::debug!(
+                record_keys = found.keys,
+                "heal scan of this node's keys found nothing to repair"
             );
-            if schedule.healed {
-                // Other nodes may still be healing their keys.
-                tracing::debug!(
-                    record_keys = scan_stats.keys,
-                    "heal scan of this node's keys found nothing to repair"
-                );
-            } else {
-                let ScanStats {
-                    keys: record_keys,
-                    examined,
-                    repaired,
-                    lost,
-                    unhealed,
-                    complete,
-                    ..
-                } = scan_stats;
-                tracing::info!(
-                    record_keys,
-                    examined,
-                    repaired,
-                    lost,
-                    unhealed,
-                    covered_all_drives = complete,
-                    "heal scan finished; another scan is needed"
-                );
+        } else {
+            tracing::info!(
+                record_keys = found.keys,
+                examined = found.examined,
+                repaired = found.repaired,
+                lost = found.lost,
+                unhealed = found.unhealed,
+                covered_all_drives = found.complete,
+                "heal scan finished; another scan is needed"
+            );
+        }
+    }
+}
+
+impl Job for HealScanJob<'_> {
+    async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
+        if self.pass.is_some() {
+            return Ok(());
+        }
+        let IndexPosition { position, done } = self.checkpoint.get().clone();
+        if position.is_some() {
+            progress.set(done, Extent::Unknown);
+            wait_for_leases(self.store, LEASE_TIMEOUT, self.poll_interval, progress).await;
+        } else if self.stats.heal_scans() > 0 {
+            sleep(self.poll_interval).await;
+        }
+        while !self.is_scan_due() {
+            self.publish_heal_complete();
+            if self.schedule.due {
+                progress.set_waiting("the next attempt to heal all keys on all drives");
             }
+            sleep(self.poll_interval).await;
         }
-        stats.set_heal_complete(schedule.is_heal_complete(store.healer().is_degraded()));
-        if stats.is_heal_complete() {
-            store.healer().clear_under_replicated();
+        self.stats.set_heal_complete(false);
+        self.stats.set_scan_progress(done, Duration::ZERO);
+        progress.set(done, Extent::LeasedKeys);
+        self.pass = Some(HealPass {
+            scan: self.store.healer().scan_changes(position.as_deref()),
+            started: Instant::now(),
+            is_resumed: position.is_some(),
+        });
+        Ok(())
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
+        let Some(HealPass { scan, started, .. }) = &mut self.pass else {
+            return Ok(Step::PassFinished);
+        };
+        let before = scan.stats();
+        let has_more = step_scan(scan, progress).await;
+        self.stats.record_scan_step(&before, &scan.stats());
+        self.stats
+            .set_scan_progress(progress.done(), started.elapsed());
+        if has_more {
+            return Ok(Step::Continue);
         }
-        sleep(config_rx.current().poll_interval).await;
+        if let Some(pass) = self.pass.take().filter(|pass| !pass.is_resumed) {
+            self.finish_scan(&pass.scan);
+        }
+        Ok(Step::PassFinished)
+    }
+
+    async fn checkpoint(&mut self, progress: &Progress) -> Result<(), JobError> {
+        let position = self.pass.as_ref().map(|pass| pass.scan.position());
+        self.checkpoint
+            .save(self.store, IndexPosition::new(position, progress))
+            .await
     }
 }
 
-async fn scan_once(
+/// Advances a heal scan or scrub, and reports its progress. Returns `false` at its end.
+pub(crate) async fn step_scan(scan: &mut HealScan, progress: &Progress) -> bool {
+    let visited = scan.keys_visited();
+    let unhealed = scan.stats().unhealed;
+    let has_more = scan.step().await;
+    progress.advance(scan.keys_visited() - visited);
+    progress.record_errors(
+        scan.stats().unhealed - unhealed,
+        "a key could not be healed on all drives; see `admin info` and `admin damage list`",
+    );
+    if scan.is_partial() {
+        progress.set(progress.done(), Extent::Unknown);
+    }
+    has_more
+}
+
+/// Waits until this process holds a lease. A restarted node has none for a few seconds, during
+/// which a scan would skip every key.
+pub(crate) async fn wait_for_leases(
     store: &Store,
-    config_rx: &MaintenanceConfigWatch,
-    stats: &MaintenanceStats,
-    environment: &dyn ClusterEnvironment,
-) -> (ScanStats, Vec<VerifiedDrive>) {
-    let mut scan = store.healer().scan_changes();
-    let mut before = ScanStats::default();
-    let scan_started = Instant::now();
-    stats.set_scan_progress(0, Duration::ZERO);
-    loop {
-        let step_started = Instant::now();
-        let more = scan.step().await;
-        let scan_stats = scan.stats();
-        stats.record_scan_step(&before, &scan_stats);
-        stats.set_scan_progress(scan.keys_visited(), scan_started.elapsed());
-        before = scan_stats;
-        if !more {
-            stats.record_scan_end(&scan_stats, scan.is_partial());
-            return (scan_stats, scan.verified_drives().to_vec());
-        }
-        yield_to_clients(step_started, config_rx, environment).await;
-    }
-}
-
-/// Throttles the scan after a step, but only if clients are active.
-async fn yield_to_clients(
-    step_started: Instant,
-    config_rx: &MaintenanceConfigWatch,
-    environment: &dyn ClusterEnvironment,
+    limit: Duration,
+    poll_interval: Duration,
+    progress: &Progress,
 ) {
-    if environment.has_active_clients() {
-        throttle(step_started, config_rx.current().heal_duty_percent).await;
-    } else {
-        tokio::task::yield_now().await;
+    let deadline = Instant::now() + limit;
+    let holds_any = || (0..Slot::COUNT).any(|slot| store.holds_lease(Slot::new(slot)));
+    while !holds_any() && Instant::now() < deadline {
+        progress.set_waiting("leases");
+        sleep(poll_interval).await;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::MaintenanceConfig;
 
     const CLEAN_SCAN: ScanStats = ScanStats {
         keys: 9,
@@ -229,20 +306,20 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn repairs_need_confirming_scan() {
         let now = Instant::now();
-        let mut schedule = ScanSchedule::new(now, 0);
+        let mut schedule = ScanSchedule::new(now, 0, MAX_DELAY);
         assert!(schedule.should_scan(now, 0, false), "at the start");
         let repaired = ScanStats {
             repaired: 3,
             ..CLEAN_SCAN
         };
-        schedule.on_scan_finished(now, &repaired, true, MAX_DELAY);
+        schedule.on_scan_finished(now, &repaired, true);
         assert!(!schedule.is_heal_complete(false) && schedule.should_scan(now, 0, false));
-        schedule.on_scan_finished(now, &CLEAN_SCAN, true, MAX_DELAY);
+        schedule.on_scan_finished(now, &CLEAN_SCAN, true);
         assert!(schedule.is_heal_complete(false) && !schedule.should_scan(now, 0, false));
         assert!(!schedule.is_heal_complete(true), "a hint is pending");
         assert!(schedule.should_scan(now, 0, true), "hints were lost");
         assert!(!schedule.is_heal_complete(false));
-        schedule.on_scan_finished(now, &CLEAN_SCAN, false, MAX_DELAY);
+        schedule.on_scan_finished(now, &CLEAN_SCAN, false);
         assert!(
             !schedule.is_heal_complete(false),
             "a newly granted slot is not scanned yet"
@@ -253,7 +330,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn backs_off_until_drive_returns() {
         let now = Instant::now();
-        let mut schedule = ScanSchedule::new(now, 1);
+        let mut schedule = ScanSchedule::new(now, 1, MAX_DELAY);
         let incomplete = ScanStats {
             complete: false,
             ..CLEAN_SCAN
@@ -262,40 +339,17 @@ mod tests {
         let mut at = now;
         for _ in 0..8 {
             assert!(schedule.should_scan(at, 1, false));
-            schedule.on_scan_finished(at, &incomplete, true, MAX_DELAY);
+            schedule.on_scan_finished(at, &incomplete, true);
             assert!(!schedule.should_scan(at, 1, false) && !schedule.is_heal_complete(false));
             waits.push((schedule.not_before - at).as_secs());
             at = schedule.not_before;
         }
         assert_eq!(waits, [2, 4, 8, 16, 32, 60, 60, 60]);
-        schedule.on_scan_finished(at, &incomplete, true, MAX_DELAY);
+        schedule.on_scan_finished(at, &incomplete, true);
         assert!(schedule.should_scan(at, 0, false), "the drive is back");
-        schedule.on_scan_finished(at, &CLEAN_SCAN, true, MAX_DELAY);
+        schedule.on_scan_finished(at, &CLEAN_SCAN, true);
         assert!(schedule.is_heal_complete(false));
         schedule.should_scan(at, 1, false);
         assert!(!schedule.is_heal_complete(false), "a drive went offline");
-    }
-
-    struct Clients(bool);
-
-    impl ClusterEnvironment for Clients {
-        fn has_active_clients(&self) -> bool {
-            self.0
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn throttles_only_while_clients_are_active() {
-        for (environment, total_secs) in [(Clients(true), 2), (Clients(false), 1)] {
-            let step_started = Instant::now();
-            sleep(Duration::from_secs(1)).await;
-            yield_to_clients(
-                step_started,
-                &MaintenanceConfigWatch::from(MaintenanceConfig::default()),
-                &environment,
-            )
-            .await;
-            assert_eq!(step_started.elapsed().as_secs(), total_secs);
-        }
     }
 }

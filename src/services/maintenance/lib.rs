@@ -6,6 +6,8 @@
 //! - **Coordination** between the store and the cluster state: leases, pool migration, bucket
 //!   deletion and key re-wraps.
 //!
+//! Everything that walks stored keys is a [`Job`] of the node's [`JobRunner`].
+//!
 //! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
 //!
 //! # Invariants
@@ -40,6 +42,7 @@ mod lifecycle_scan;
 mod lifecycle_source;
 mod migration;
 mod rewrap;
+mod runner;
 mod scrub;
 mod stats;
 mod store_sync;
@@ -55,11 +58,13 @@ pub use environment::{ClusterEnvironment, MajorityClock};
 pub use heal_job::{HealJob, KeyHealResult};
 pub use lease_allocator::run_lease_allocator;
 pub use lease_renewal::renew_leases;
-pub use lifecycle_scan::LifecycleScanner;
 pub use lifecycle_source::{ClusterLifecycle, IsUnreplicated, LifecycleAudit};
-pub use migration::{migrate_keys, slot_owners};
+pub use lifecycle_scan::run_lifecycle;
+pub use migration::{run_migration, slot_owners};
 pub use rewrap::{Rewrapper, fail_mismatched_rewraps};
+pub use runner::checkpoint::LocalCheckpoint;
+pub use runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 pub use stats::MaintenanceStats;
 pub use store_sync::{StoreSync, catch_up};
 pub use tasks::Maintenance;
-pub use version_pages::VersionPages;
+pub use version_pages::{KeyVersion, VersionPages};

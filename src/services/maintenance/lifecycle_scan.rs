@@ -3,20 +3,23 @@
 //! A node scans the erasure sets that are assigned to it, and only the buckets that have rules.
 //! Its scans take turns page by page, so that a large bucket does not delay the others.
 
-use std::collections::BTreeMap;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{Bucket, ClusterState, IndexKey};
+use admin_types::jobs::JobKind;
+use cluster_state::{ClusterState, IndexKey};
 use futures_util::future::BoxFuture;
-use lifecycle::{Clock, Rules};
+use lifecycle::Rules;
+use serde::{Deserialize, Serialize};
 use store::{ExpiryPage, ExpiryScan, ScanPosition, Store};
 use tokio::time::{Instant, sleep};
 use types::BucketId;
 
 use crate::buckets::store_versioning;
-use crate::config::throttle;
-use crate::environment::ClusterEnvironment;
+use crate::runner::checkpoint::SetCheckpoint;
+use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 
 /// A scan restarts this fraction of a day after its end.
 const SCANS_PER_DAY: u32 = 24;
@@ -24,158 +27,250 @@ const SCANS_PER_DAY: u32 = 24;
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// How often to check for scans to start, while any bucket has rules.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Percentage of time spent on scanning and deleting while any node serves clients.
-const BUSY_DUTY_PERCENT: u32 = 20;
-/// The same while no node does.
-const IDLE_DUTY_PERCENT: u32 = 50;
+/// How many of a set's longest scans are saved, so that tenants cannot grow the cluster state.
+const SAVED_SCANS_MAX: usize = 16;
 
-/// Applies lifecycle rules in the background.
-pub struct LifecycleScanner {
+/// Applies lifecycle rules in the background. Never returns.
+pub fn run_lifecycle(
+    runner: Arc<JobRunner>,
+    cluster_state: Arc<ClusterState>,
+    store: Arc<Store>,
+) -> BoxFuture<'static, ()> {
+    let job = LifecycleJob {
+        store,
+        cluster_state,
+        sets: Vec::new(),
+        scans: BTreeMap::new(),
+        due: VecDeque::new(),
+    };
+    Box::pin(async move { runner.run(JobKind::Lifecycle, "", job).await })
+}
+
+struct LifecycleJob {
     store: Arc<Store>,
     cluster_state: Arc<ClusterState>,
-    environment: Arc<dyn ClusterEnvironment>,
-    /// By bucket and set. Kept while the set is assigned elsewhere, in case it returns.
-    scans: BTreeMap<(BucketId, usize), ScanProgress>,
+    /// The sets that were assigned to this node at the start of the round.
+    sets: Vec<usize>,
+    /// By set and bucket.
+    scans: BTreeMap<(usize, BucketId), BucketScan>,
+    /// The scans that have yet to advance by one page in this round.
+    due: VecDeque<(usize, BucketId)>,
 }
 
 /// The state of the scan of one bucket in one set.
-struct ScanProgress {
+struct BucketScan {
     rules: Rules,
-    position: ScanPosition,
+    /// `None` between scans.
+    position: Option<ScanPosition>,
     resume_at: Instant,
+    /// Whether the job's progress includes this scan.
+    is_in_pass: bool,
+    scanned: u64,
+    /// The number of changes that were due.
+    changes: u64,
     nominated: u64,
     failed: u64,
     last_error: Option<store::Error>,
 }
 
-impl LifecycleScanner {
-    /// Creates the scanner.
-    pub fn new(
-        cluster_state: Arc<ClusterState>,
-        store: Arc<Store>,
-        environment: Arc<dyn ClusterEnvironment>,
-    ) -> Self {
-        Self {
-            store,
-            cluster_state,
-            environment,
-            scans: BTreeMap::new(),
-        }
+/// An entry of a set's checkpoint.
+#[derive(PartialEq, Serialize, Deserialize)]
+struct SavedScan {
+    bucket: u64,
+    /// The position is valid only for the same rules.
+    rules_hash: String,
+    position: String,
+    scanned: u64,
+    /// The number of changes that were due.
+    changes: u64,
+}
+
+impl LifecycleJob {
+    /// Returns the rules that this site applies. A standby receives their effects from its primary.
+    fn active_rules(&self) -> BTreeMap<BucketId, Rules> {
+        let state = self.cluster_state.view();
+        let buckets = state.buckets.find(IndexKey::HasLifecycle);
+        buckets
+            .filter(|(_, bucket)| !state.is_standby() && !bucket.deleting)
+            .filter_map(|(_, bucket)| Some((bucket.id(), bucket.lifecycle.clone()?)))
+            .collect()
     }
 
-    /// Scans until the cluster state closes. While no bucket has rules, it only waits for one.
-    pub fn run(mut self) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            let mut changes = self.cluster_state.watch_applied();
-            loop {
-                changes.mark_unchanged();
-                let state = self.cluster_state.view();
-                let buckets = state.buckets.find(IndexKey::HasLifecycle);
-                let rules: BTreeMap<BucketId, Rules> = buckets
-                    .filter(|_| !state.is_standby())
-                    .filter_map(|(_, bucket)| Some((bucket.id(), bucket.lifecycle.clone()?)))
-                    .collect();
-                drop(state);
-                self.scans
-                    .retain(|(id, _), scan| rules.get(id) == Some(&scan.rules));
-                if rules.is_empty() {
-                    if changes.changed().await.is_err() {
-                        return;
+    fn set_checkpoint(&self, set: usize) -> SetCheckpoint<'_> {
+        SetCheckpoint::new(&self.cluster_state, JobKind::Lifecycle, set)
+    }
+
+    /// Finds the scans that are due, and takes over those that another process left unfinished.
+    async fn start_round(&mut self, rules: &BTreeMap<BucketId, Rules>, progress: &Progress) {
+        self.sets = self.store.expirer().assigned_sets();
+        self.scans.retain(|(set, bucket), scan| {
+            scan.is_in_pass &= progress.is_in_pass();
+            rules.get(bucket) == Some(&scan.rules) && self.sets.contains(set)
+        });
+        let known = self.scans.len();
+        for &set in &self.sets {
+            let saved: Vec<SavedScan> = self.set_checkpoint(set).load();
+            for (&bucket, rules) in rules {
+                let resume = || BucketScan::resume(bucket, rules, &saved);
+                let scan = self.scans.entry((set, bucket)).or_insert_with(resume);
+                if scan.resume_at <= Instant::now() {
+                    if scan.position.is_none() {
+                        *scan = BucketScan::resume(bucket, rules, &[]);
                     }
-                } else if !self.scan_round(&rules).await {
-                    sleep(POLL_INTERVAL).await;
+                    scan.is_in_pass = true;
+                    self.due.push_back((set, bucket));
                 }
             }
-        })
-    }
-
-    /// Advances each scan that is due by one page. Returns whether there was any.
-    async fn scan_round(&mut self, rules: &BTreeMap<BucketId, Rules>) -> bool {
-        let (known, mut due) = (self.scans.len(), Vec::new());
-        for set in self.store.expirer().assigned_sets() {
-            for (&id, rules) in rules {
-                let start = || ScanProgress::new(rules.clone(), Duration::ZERO);
-                let scan = self.scans.entry((id, set)).or_insert_with(start);
-                due.extend((scan.resume_at <= Instant::now()).then_some((id, set)));
-            }
+        }
+        if !self.due.is_empty() {
+            let scans = || self.scans.iter().filter(|(_, scan)| scan.is_in_pass);
+            let buckets = scans().map(|((_, bucket), _)| *bucket).collect();
+            let removed = scans().map(|(_, scan)| scan.changes).sum();
+            progress.set(
+                scans().map(|(_, scan)| scan.scanned).sum(),
+                Extent::SetVersions { buckets, removed },
+            );
         }
         if self.scans.len() > known {
             // A leaseholder that lacks the new rules would ignore the first nominations.
             self.cluster_state.lagging_peers().await;
         }
-        let mut has_scanned = false;
-        for (id, set) in due {
-            let (started, state) = (Instant::now(), self.cluster_state.view());
-            let bucket = state.buckets.by_id(id).filter(|(_, it)| !it.deleting);
-            let Some(((name, bucket), clock)) = bucket.zip(self.store.expirer().clock()) else {
-                continue;
-            };
-            self.scan_page((name, bucket), set, clock).await;
-            has_scanned = true;
-            let duty_percent = match self.environment.has_active_clients() {
-                true => BUSY_DUTY_PERCENT,
-                false => IDLE_DUTY_PERCENT,
-            };
-            throttle(started, duty_percent).await;
-        }
-        has_scanned
-    }
-
-    async fn scan_page(&mut self, (name, bucket): (&str, &Bucket), set: usize, clock: Clock) {
-        let Some(progress) = self.scans.get_mut(&(bucket.id(), set)) else {
-            return;
-        };
-        let scan = ExpiryScan {
-            bucket: bucket.id(),
-            versioning: store_versioning(bucket.versioning),
-            rules: progress.rules.clone(),
-            clock,
-            set: Some(set),
-            position: progress.position.clone(),
-        };
-        let (expirer, counters) = (self.store.expirer(), self.store.counters());
-        let interval = clock.day.as_duration() / SCANS_PER_DAY;
-        let ExpiryPage { scanned, due, next } = match expirer.scan(&scan).await {
-            Ok(page) => page,
-            Err(error) => {
-                tracing::warn!(bucket = name, %error, "lifecycle scan failed; will retry");
-                counters.count_lifecycle_page(0, 1, false);
-                progress.resume_at = Instant::now() + interval.min(RETRY_DELAY);
-                return;
-            }
-        };
-        progress.nominated += due.len() as u64;
-        let mut errors = expirer.nominate(bucket.id(), due).await;
-        counters.count_lifecycle_page(scanned, errors.len() as u64, next.is_none());
-        progress.failed += errors.len() as u64;
-        progress.last_error = errors.pop().or(progress.last_error.take());
-        match next {
-            Some(position) => progress.position = position,
-            None => progress.finish(name, interval),
-        }
     }
 }
 
-impl ScanProgress {
-    fn new(rules: Rules, delay: Duration) -> Self {
+impl Job for LifecycleJob {
+    async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
+        let mut changes = self.cluster_state.watch_applied();
+        while self.due.is_empty() {
+            changes.mark_unchanged();
+            let rules = self.active_rules();
+            self.start_round(&rules, progress).await;
+            if !self.due.is_empty() || progress.is_in_pass() {
+                break;
+            }
+            if !rules.is_empty() || changes.changed().await.is_err() {
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        while self.store.expirer().clock().is_none() {
+            progress.set_waiting("the clocks of a majority of nodes");
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
+        let Some((set, id)) = self.due.pop_front() else {
+            return Ok(Step::PassFinished);
+        };
+        let state = self.cluster_state.view();
+        let expirer = self.store.expirer();
+        let (Some(scan), Some((name, bucket)), Some(clock)) = (
+            self.scans.get_mut(&(set, id)),
+            state.buckets.by_id(id),
+            expirer.clock(),
+        ) else {
+            return Ok(Step::Continue);
+        };
+        let request = ExpiryScan {
+            bucket: id,
+            versioning: store_versioning(bucket.versioning),
+            rules: scan.rules.clone(),
+            clock,
+            set: Some(set),
+            position: scan.position.clone().unwrap_or_default(),
+        };
+        let counters = self.store.counters();
+        let interval = clock.day.as_duration() / SCANS_PER_DAY;
+        let ExpiryPage { scanned, due, next } = match expirer.scan(&request).await {
+            Ok(page) => page,
+            // Not an error of the step, which would delay the other scans.
+            Err(error) => {
+                tracing::warn!(bucket = name, %error, "lifecycle scan failed; will retry");
+                counters.count_lifecycle_page(0, 1, false);
+                progress.record_errors(1, format!("{name}: {error}"));
+                scan.resume_at = Instant::now() + interval.min(RETRY_DELAY);
+                return Ok(Step::Continue);
+            }
+        };
+        scan.changes += due.iter().map(|key| key.actions.len() as u64).sum::<u64>();
+        scan.nominated += due.len() as u64;
+        let mut errors = expirer.nominate(id, due).await;
+        let failed = errors.len() as u64;
+        counters.count_lifecycle_page(scanned, failed, next.is_none());
+        progress.advance(scanned);
+        if let Some(error) = errors.pop() {
+            progress.record_errors(failed, format!("{name}: {error}"));
+            scan.last_error = Some(error);
+        }
+        scan.scanned += scanned;
+        scan.failed += failed;
+        scan.position = next;
+        if scan.position.is_none() {
+            scan.log_result(name);
+            scan.resume_at = Instant::now() + interval;
+        }
+        Ok(Step::Continue)
+    }
+
+    async fn checkpoint(&mut self, _: &Progress) -> Result<(), JobError> {
+        for &set in &self.sets {
+            self.set_checkpoint(set)
+                .save(&longest_scans(&self.scans, set))
+                .await?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the unfinished scans of a set that have come furthest.
+fn longest_scans(scans: &BTreeMap<(usize, BucketId), BucketScan>, set: usize) -> Vec<SavedScan> {
+    let mut scans: Vec<_> = scans
+        .iter()
+        .filter(|((other, _), scan)| *other == set && scan.scanned > 0)
+        .collect();
+    scans.sort_by_key(|(_, scan)| Reverse(scan.scanned));
+    let unfinished = scans.into_iter().filter_map(|((_, bucket), scan)| {
+        Some(SavedScan {
+            bucket: bucket.as_u64(),
+            position: scan.position.as_ref()?.to_string(),
+            rules_hash: hash_rules(&scan.rules),
+            scanned: scan.scanned,
+            changes: scan.changes,
+        })
+    });
+    unfinished.take(SAVED_SCANS_MAX).collect()
+}
+
+fn hash_rules(rules: &Rules) -> String {
+    blake3::hash(&serde_json::to_vec(rules).unwrap_or_default()).to_string()
+}
+
+impl BucketScan {
+    /// Creates a scan that is due. It continues the bucket's entry in `saved`, if there is one.
+    fn resume(bucket: BucketId, rules: &Rules, saved: &[SavedScan]) -> Self {
+        let saved = saved
+            .iter()
+            .find(|scan| scan.bucket == bucket.as_u64() && scan.rules_hash == hash_rules(rules));
         Self {
-            rules,
-            position: ScanPosition::default(),
-            resume_at: Instant::now() + delay,
+            rules: rules.clone(),
+            position: saved.and_then(|scan| ScanPosition::parse(&scan.position)),
+            resume_at: Instant::now(),
+            is_in_pass: false,
+            scanned: saved.map_or(0, |scan| scan.scanned),
+            changes: saved.map_or(0, |scan| scan.changes),
             nominated: 0,
             failed: 0,
             last_error: None,
         }
     }
 
-    /// Logs the result of a finished scan, and schedules the next one.
-    fn finish(&mut self, bucket: &str, interval: Duration) {
-        let (keys, failed) = (self.nominated, self.failed);
+    fn log_result(&self, bucket: &str) {
+        let keys = self.nominated;
         if let Some(error) = &self.last_error {
-            tracing::warn!(bucket, keys, failed, %error, "failed to apply lifecycle rules to some keys; the next scan retries");
+            tracing::warn!(bucket, keys, failed = self.failed, %error, "failed to apply lifecycle rules to some keys; the next scan retries");
         } else if keys > 0 {
             tracing::info!(bucket, keys, "applied lifecycle rules");
         }
-        *self = Self::new(self.rules.clone(), interval);
     }
 }

@@ -12,34 +12,31 @@
 //! the scan, and a node that starts with a different one in between fails the job before it serves
 //! requests.
 
+mod job;
 mod target;
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_types::jobs::JobKind;
 use cluster_state::{
     ClusterState, Command, KeysChange, ProposeError, RewrapJob, RewrapJobState, RewrapProgress,
 };
 use crypto::{CryptoError, Envelope, EnvelopeKind, WrappedKey};
-use futures_util::future::{BoxFuture, join, join_all};
-use futures_util::{StreamExt, stream};
+use futures_util::future::{BoxFuture, join, join_all, select};
 use kms::Keyring;
-use store::{HealDepth, ListedUpload, ListedVersion, ObjectMetadata, Store, UploadsRequest};
-use tokio::time::{Instant, sleep};
+use store::{HealDepth, ObjectMetadata, Store};
+use tokio::time::sleep;
 use types::{BucketId, ObjectKey, RecordHeader, SequenceNumber, VersionId};
 
+use self::job::RewrapPass;
 use self::target::{JobSpec, Target};
-use crate::config::{MaintenanceConfigWatch, throttle};
-use crate::version_pages::VersionPages;
+use crate::runner::JobRunner;
 
-/// Number of versions re-wrapped concurrently, so that their commits share drive syncs.
-const CONCURRENCY: usize = 16;
-/// How often to check for jobs and to retry a blocked one.
+/// How often to check for jobs.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum time between progress updates in the cluster state.
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
-const UPLOADS_PER_PAGE: usize = 1_000;
 
 /// Runs re-wrap jobs while this node is the Raft leader.
 pub struct Rewrapper {
@@ -52,8 +49,8 @@ pub struct Rewrapper {
     /// Fetches the description of another node's key source, or `None` if the node does not
     /// respond.
     pub fetch_key_setup: Box<dyn Fn(u64) -> BoxFuture<'static, Option<String>> + Send + Sync>,
-    /// The rate limit. Jobs use the heal duty cycle.
-    pub config_rx: MaintenanceConfigWatch,
+    /// Runs the jobs.
+    pub runner: Arc<JobRunner>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -76,6 +73,8 @@ enum Error {
         "waiting for nodes that may not know of the job and may still write with old keys: {0}"
     )]
     Lagging(String),
+    #[error("re-wrap blocked at {0}: {1}")]
+    Blocked(String, Box<Error>),
 }
 
 /// An object version or multipart upload that may have an envelope.
@@ -173,72 +172,23 @@ impl Rewrapper {
                 sleep(POLL_INTERVAL).await;
                 let state = self.cluster_state.view();
                 let next = state.keys.jobs.iter().find(|(_, job)| job.is_running());
-                if let Some((id, job)) = next.filter(|_| self.cluster_state.is_leader())
-                    && let Err(error) = self.run_job(*id, job).await
-                {
-                    tracing::warn!(job = id, %error, "re-wrap job interrupted; it will resume if still active");
+                if let Some((id, job)) = next.filter(|_| self.cluster_state.is_leader()) {
+                    let target = job.batch.as_ref().map_or("", |batch| &batch.bucket);
+                    let pass = RewrapPass::new(&self, &state, *id, job);
+                    // A paused pass takes no step, in which it would notice a cancellation.
+                    let cancelled = async {
+                        while self.should_continue(*id) {
+                            sleep(POLL_INTERVAL).await;
+                        }
+                    };
+                    select(
+                        pin!(self.runner.run(JobKind::Rewrap, target, pass)),
+                        pin!(cancelled),
+                    )
+                    .await;
                 }
             }
         })
-    }
-
-    async fn run_job(&self, id: u64, job: &RewrapJob) -> Result<(), Error> {
-        let state = self.cluster_state.view();
-        let spec = JobSpec {
-            id,
-            batch: job.batch.as_ref(),
-            generation: state.keys.key_generation,
-            source: self.keyring.source(),
-        };
-        let (mut progress, mut last_checkpoint) = (job.progress.clone(), Instant::now());
-        let local_setup = [("the leader".to_owned(), Some(spec.source.config_id()))];
-        let mismatch = match find_key_mismatch(job, &local_setup) {
-            None if progress.after.is_none() => {
-                self.check_other_nodes(id, job, &mut progress).await?
-            }
-            mismatch => mismatch,
-        };
-        if mismatch.is_some() {
-            return self.finish_job(id, progress, mismatch).await;
-        }
-        let (first_bucket, last_key) = progress.after.clone().unwrap_or_default();
-        for (name, bucket) in state.buckets.iter_from(&first_bucket) {
-            let Some(prefix) = spec.prefix(name) else {
-                continue;
-            };
-            let bucket_ref = (name.as_str(), bucket.id());
-            let mut pages = VersionPages::new(&self.store, bucket.id(), prefix);
-            match *name == first_bucket {
-                true => pages.start_after(&last_key),
-                // Uploads come before objects, so that an upload completed in between is seen as
-                // one or the other.
-                false => {
-                    self.rewrap_uploads(&spec, bucket_ref, prefix, &mut progress)
-                        .await?
-                }
-            }
-            while let Some(page) = pages.next_page().await? {
-                let started = Instant::now();
-                let resume_point = self
-                    .rewrap_page(&spec, bucket_ref, page, &mut progress)
-                    .await;
-                if !self.should_continue(id) {
-                    return Ok(());
-                }
-                if let Some(resume_point) =
-                    resume_point.filter(|_| last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL)
-                {
-                    self.checkpoint(id, resume_point).await?;
-                    last_checkpoint = Instant::now();
-                }
-                throttle(started, self.config_rx.current().heal_duty_percent).await;
-            }
-        }
-        if !self.should_continue(id) {
-            return Ok(());
-        }
-        let mismatch = self.check_other_nodes(id, job, &mut progress).await?;
-        self.finish_job(id, progress, mismatch).await
     }
 
     /// Returns a message if another node has a different key configuration. Otherwise fails if a
@@ -269,9 +219,7 @@ impl Rewrapper {
         if no_object_failed {
             progress.error = Some(lagging.to_string());
         }
-        if (&progress.error, &progress.after) != (&job.progress.error, &job.progress.after) {
-            self.checkpoint(id, progress.clone()).await?;
-        }
+        self.checkpoint(id, progress.clone()).await?;
         Err(lagging)
     }
 
@@ -293,102 +241,68 @@ impl Rewrapper {
 
     /// Returns whether the job is still running and this node is still the leader.
     fn should_continue(&self, id: u64) -> bool {
-        self.cluster_state.is_leader() && self.is_running(id)
-    }
-
-    /// Returns whether the job is running. A stopped job never restarts.
-    fn is_running(&self, id: u64) -> bool {
         let state = self.cluster_state.view();
-        state.keys.jobs.get(&id).is_some_and(RewrapJob::is_running)
+        self.cluster_state.is_leader()
+            && state.keys.jobs.get(&id).is_some_and(RewrapJob::is_running)
     }
 
+    /// Stores the progress of a running job, unless it is unchanged.
     async fn checkpoint(&self, id: u64, mut progress: RewrapProgress) -> Result<(), Error> {
+        let state = self.cluster_state.view();
+        let Some(job) = state
+            .keys
+            .jobs
+            .get(&id)
+            .filter(|_| self.should_continue(id))
+        else {
+            return Ok(());
+        };
+        progress.updated_ms = job.progress.updated_ms;
+        if progress == job.progress {
+            return Ok(());
+        }
         progress.updated_ms = self.cluster_state.now().as_millis();
         let change = KeysChange::Advance(id, progress);
         self.cluster_state.propose(Command::Keys(change)).await?;
         Ok(())
     }
 
-    /// Re-wraps one page. Returns the progress before its last key, which is a safe checkpoint: the
-    /// next page may have more versions of that key.
-    async fn rewrap_page(
-        &self,
-        spec: &JobSpec<'_>,
-        (name, bucket): (&str, BucketId),
-        page: Vec<ListedVersion>,
-        progress: &mut RewrapProgress,
-    ) -> Option<RewrapProgress> {
-        let mut tasks = Vec::new();
-        for entry in page {
-            if let ListedVersion::Version { key, header, .. } = entry {
-                tasks.push(async move {
-                    (
-                        self.rewrap_with_retry(
-                            spec,
-                            bucket,
-                            &key,
-                            RewrapItem::Version(header.version),
-                        )
-                        .await,
-                        key,
-                    )
-                });
-            }
-        }
-        let outcomes: Vec<_> = stream::iter(tasks).buffered(CONCURRENCY).collect().await;
-        let (last, mut resume_point) = (Arc::clone(&outcomes.last()?.1), None);
-        for (number, (outcome, key)) in outcomes.into_iter().enumerate() {
-            let position = Some((name.to_owned(), key.to_string()));
-            if number > 0 && key == last && progress.after != position {
-                resume_point = Some(progress.clone());
-            }
-            outcome.add_to_progress(name, &key, progress);
-            progress.after = position;
-        }
-        resume_point
-    }
-
-    /// Re-wraps one item, retrying while drives or key servers are unavailable, until the job is
-    /// cancelled.
-    async fn rewrap_with_retry(
+    /// Processes one item. `is_retry` tells whether an earlier attempt failed.
+    ///
+    /// # Errors
+    ///
+    /// Fails only while drives or key servers are unavailable. Other errors are in the outcome.
+    async fn process(
         &self,
         spec: &JobSpec<'_>,
         bucket: BucketId,
         key: &str,
         item: RewrapItem,
-    ) -> Outcome {
+        is_retry: bool,
+    ) -> Result<Outcome, Error> {
         use store::Error::{
             DeleteMarker, NoSuchKey, NoSuchUpload, NoSuchVersion, PreconditionFailed, Unavailable,
         };
         let mut outcome = Outcome::default();
-        let mut has_waited = false;
-        while self.is_running(spec.id) {
-            let result = self.rewrap(spec, (bucket, key, item), &mut outcome).await;
-            outcome.error = result.err();
-            let is_unavailable = matches!(outcome.error, Some(Error::Store(Unavailable(_))));
-            if is_unavailable && has_waited && self.is_damaged(bucket, key, item).await {
-                break;
-            }
-            match outcome.error {
-                Some(Error::Store(
-                    NoSuchKey | NoSuchVersion | NoSuchUpload | DeleteMarker { .. },
-                )) => {
-                    return Outcome::default();
+        while let Err(error) = self.rewrap(spec, bucket, key, item, &mut outcome).await {
+            let is_temporary = match error {
+                Error::Store(NoSuchKey | NoSuchVersion | NoSuchUpload | DeleteMarker { .. }) => {
+                    return Ok(Outcome::default());
                 }
-                Some(Error::Store(PreconditionFailed)) => {}
-                Some(
-                    ref error @ (Error::Store(Unavailable(_))
-                    | Error::Keys(kms::Error::Unavailable(_))),
-                ) if self.should_continue(spec.id) => {
-                    if !std::mem::replace(&mut has_waited, true) {
-                        tracing::warn!(job = spec.id, key, %error, "re-wrap blocked; retrying");
-                    }
-                    sleep(POLL_INTERVAL).await;
+                Error::Store(PreconditionFailed) => continue,
+                Error::Store(Unavailable(_)) => {
+                    !(is_retry && self.is_damaged(bucket, key, item).await)
                 }
-                _ => break,
+                Error::Keys(kms::Error::Unavailable(_)) => true,
+                _ => false,
+            };
+            if is_temporary {
+                return Err(Error::Blocked(key.to_owned(), Box::new(error)));
             }
+            outcome.error = Some(error);
+            break;
         }
-        outcome
+        Ok(outcome)
     }
 
     /// Whether a version is lost or undecidable. It then counts as failed, and the job continues.
@@ -407,7 +321,9 @@ impl Rewrapper {
     async fn rewrap(
         &self,
         spec: &JobSpec<'_>,
-        (bucket, key, item): (BucketId, &str, RewrapItem),
+        bucket: BucketId,
+        key: &str,
+        item: RewrapItem,
         outcome: &mut Outcome,
     ) -> Result<(), Error> {
         let (store, key) = (
@@ -424,7 +340,7 @@ impl Rewrapper {
                 (upload.header, upload.metadata)
             }
         };
-        let plan = self.plan(spec, bucket, (&header, &metadata), outcome);
+        let plan = self.plan(spec, bucket, &header, &metadata, outcome);
         let (Some((old, kind, kek)), Some(old_key)) = (plan.await?, &outcome.key) else {
             return Ok(());
         };
@@ -468,7 +384,8 @@ impl Rewrapper {
         &self,
         spec: &JobSpec<'_>,
         bucket: BucketId,
-        (header, metadata): (&RecordHeader, &ObjectMetadata),
+        header: &RecordHeader,
+        metadata: &ObjectMetadata,
         outcome: &mut Outcome,
     ) -> Result<Option<(Envelope, EnvelopeKind, crypto::KeyEncryptionKey)>, Error> {
         let envelope = metadata
@@ -496,37 +413,5 @@ impl Rewrapper {
             EnvelopeKind::server_managed(key, context),
             kek,
         )))
-    }
-
-    /// Re-wraps a bucket's incomplete multipart uploads.
-    async fn rewrap_uploads(
-        &self,
-        spec: &JobSpec<'_>,
-        (name, bucket): (&str, BucketId),
-        prefix: &str,
-        progress: &mut RewrapProgress,
-    ) -> Result<(), Error> {
-        let mut request = UploadsRequest {
-            bucket,
-            prefix: prefix.to_owned(),
-            after: None,
-            delimiter: None,
-            max_entries: UPLOADS_PER_PAGE,
-        };
-        loop {
-            let page = self.store.multipart().list(&request).await?;
-            for entry in page.entries {
-                if let ListedUpload::Upload(key, id, _) = entry {
-                    let outcome = self
-                        .rewrap_with_retry(spec, bucket, &key, RewrapItem::Upload(id))
-                        .await;
-                    outcome.add_to_progress(name, &key, progress);
-                    request.after = Some((key, Some(id)));
-                }
-            }
-            if !page.truncated {
-                return Ok(());
-            }
-        }
     }
 }

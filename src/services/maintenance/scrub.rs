@@ -3,18 +3,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store::{HealDepth, ScanStats, Store};
+use admin_types::jobs::JobKind;
+use serde::{Deserialize, Serialize};
+use store::{HealDepth, HealScan, Store};
 use tokio::time::{Instant, sleep};
-use types::Slot;
 
-use crate::config::{MaintenanceConfig, MaintenanceConfigWatch, throttle};
-use crate::environment::ClusterEnvironment;
+use crate::config::MaintenanceConfig;
+use crate::heal_scan::{step_scan, wait_for_leases};
+use crate::runner::checkpoint::{IndexPosition, LocalCheckpoint};
+use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 use crate::stats::MaintenanceStats;
-
-/// The metadata key under which the drives store the scrub's progress.
-const PROGRESS_KEY: &str = "upkeep/scrub";
-/// How often the progress is saved.
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Minimum time between two scrubs.
 const SCRUB_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -22,123 +20,111 @@ const SCRUB_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Longer than a node restart.
 const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The scrub's checkpoint: `end of the last scrub in Unix seconds (8, little endian) ‖ position`.
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Progress {
-    finished_secs: u64,
-    /// The position to resume from. Empty between scrubs.
-    position: Vec<u8>,
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct ScrubCheckpoint {
+    /// The end of the last scrub, in Unix seconds.
+    finished_secs: Option<u64>,
+    unfinished: IndexPosition,
 }
 
-impl Progress {
-    fn encode(&self) -> Vec<u8> {
-        [self.finished_secs.to_le_bytes().as_slice(), &self.position].concat()
-    }
-
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        let (finished_secs, position) = bytes.split_first_chunk()?;
-        Some(Self {
-            finished_secs: u64::from_le_bytes(*finished_secs),
-            position: position.to_vec(),
-        })
-    }
-}
-
-/// Runs scrubs forever, resuming from the last checkpoint after a restart.
-pub(crate) async fn run(
-    store: Arc<Store>,
-    mut config_rx: MaintenanceConfigWatch,
-    stats: Arc<MaintenanceStats>,
-    environment: Arc<dyn ClusterEnvironment>,
-) {
-    let now = || environment.now().as_secs();
-    let saved = store.load_checkpoint(PROGRESS_KEY).await;
-    let saved = saved.and_then(|saved| Progress::decode(&saved));
+/// Runs scrubs forever.
+pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>, stats: Arc<MaintenanceStats>) {
+    let checkpoint = LocalCheckpoint::<ScrubCheckpoint>::load(&store, "jobs/scrub").await;
     // A new deployment waits one full interval before its first scrub.
-    let mut progress = saved.unwrap_or_else(|| Progress {
-        finished_secs: now(),
-        position: Vec::new(),
-    });
-    store.save_checkpoint(PROGRESS_KEY, progress.encode()).await;
-    loop {
-        if progress.position.is_empty() {
-            let started = now();
-            let delay = |config: &MaintenanceConfig| {
-                time_until_next_scrub(progress.finished_secs, started, config.scrub_interval)
-                    .max(SCRUB_INTERVAL_MIN)
-            };
-            config_rx.sleep_for(delay).await;
+    let now = runner.environment.now().as_secs();
+    let job = ScrubJob {
+        runner: &runner,
+        store: &store,
+        stats: &stats,
+        finished_secs: checkpoint.get().finished_secs.unwrap_or(now),
+        checkpoint,
+        scan: None,
+        known_offline: 0,
+    };
+    runner.run(JobKind::Scrub, "", job).await;
+}
+
+struct ScrubJob<'a> {
+    runner: &'a JobRunner,
+    store: &'a Store,
+    stats: &'a MaintenanceStats,
+    checkpoint: LocalCheckpoint<ScrubCheckpoint>,
+    finished_secs: u64,
+    scan: Option<HealScan>,
+    /// The number of offline drives that the scrub no longer waits for.
+    known_offline: usize,
+}
+
+impl Job for ScrubJob<'_> {
+    async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
+        let mut config_rx = self.runner.config.clone();
+        let poll_interval = config_rx.current().poll_interval;
+        if self.scan.is_none() {
+            let IndexPosition { position, done } = self.checkpoint.get().unfinished.clone();
+            if position.is_none() {
+                // Restarts must not postpone the first scrub.
+                self.checkpoint(progress).await?;
+                let now = self.runner.environment.now().as_secs();
+                let finished_secs = self.finished_secs;
+                let delay = |config: &MaintenanceConfig| {
+                    time_until_next_scrub(finished_secs, now, config.scrub_interval)
+                        .max(SCRUB_INTERVAL_MIN)
+                };
+                config_rx.sleep_for(delay).await;
+            }
+            progress.set(done, Extent::LeasedKeys);
+            wait_for_leases(self.store, AVAILABILITY_TIMEOUT, poll_interval, progress).await;
+            self.scan = Some(
+                self.store
+                    .healer()
+                    .scan(HealDepth::Shards, position.as_deref()),
+            );
+            self.known_offline = 0;
         }
-        scrub(&store, &config_rx, &stats, &mut progress).await;
-        progress = Progress {
-            finished_secs: now(),
-            position: Vec::new(),
+        // Bounded, because verifying the remaining shards matters most while a drive is dead.
+        let deadline =
+            Instant::now() + AVAILABILITY_TIMEOUT.min(config_rx.current().scrub_interval);
+        while self.store.offline_drive_count() > self.known_offline && Instant::now() < deadline {
+            progress.set_waiting("an offline drive");
+            sleep(poll_interval).await;
+        }
+        self.known_offline = self.store.offline_drive_count();
+        Ok(())
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
+        let Some(scan) = &mut self.scan else {
+            return Ok(Step::PassFinished);
         };
-        store.save_checkpoint(PROGRESS_KEY, progress.encode()).await;
-    }
-}
-
-async fn scrub(
-    store: &Store,
-    config_rx: &MaintenanceConfigWatch,
-    stats: &MaintenanceStats,
-    progress: &mut Progress,
-) {
-    wait_for_slots(store, config_rx.current()).await;
-    let mut scan = store
-        .healer()
-        .scan(HealDepth::Shards, Some(&progress.position));
-    let mut before = ScanStats::default();
-    let mut last_checkpoint = Instant::now();
-    let mut known_offline = 0;
-    loop {
-        known_offline = wait_for_drives(store, config_rx.current(), known_offline).await;
-        let started = Instant::now();
-        let more = scan.step().await;
-        let scan_stats = scan.stats();
-        stats.record_scrub_step(&before, &scan_stats);
-        before = scan_stats;
-        if !more {
-            break;
+        let before = scan.stats();
+        let has_more = step_scan(scan, progress).await;
+        let found = scan.stats();
+        self.stats.record_scrub_step(&before, &found);
+        if has_more {
+            return Ok(Step::Continue);
         }
-        if last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL {
-            last_checkpoint = Instant::now();
-            progress.position = scan.position();
-            store.save_checkpoint(PROGRESS_KEY, progress.encode()).await;
-        }
-        throttle(started, config_rx.current().scrub_duty_percent).await;
+        self.stats.record_scrub_end(&found);
+        tracing::info!(
+            record_keys = found.keys,
+            repaired = found.repaired,
+            lost_versions = found.lost,
+            undecidable = found.undecidable,
+            unhealed = found.unhealed,
+            complete = found.complete,
+            "scrub finished"
+        );
+        self.scan = None;
+        self.finished_secs = self.runner.environment.now().as_secs();
+        Ok(Step::PassFinished)
     }
-    stats.record_scrub_end(&before);
-    tracing::info!(
-        record_keys = before.keys,
-        repaired = before.repaired,
-        lost_versions = before.lost,
-        undecidable = before.undecidable,
-        unhealed = before.unhealed,
-        complete = before.complete,
-        "scrub finished"
-    );
-}
 
-/// Waits until this process holds a lease. A restarted node has none for a few seconds, during
-/// which the scrub would skip every key.
-async fn wait_for_slots(store: &Store, config: MaintenanceConfig) {
-    let deadline = Instant::now() + AVAILABILITY_TIMEOUT;
-    let holds_any = || (0..Slot::COUNT).any(|slot| store.holds_lease(Slot::new(slot)));
-    while !holds_any() && Instant::now() < deadline {
-        sleep(config.poll_interval).await;
+    async fn checkpoint(&mut self, progress: &Progress) -> Result<(), JobError> {
+        let value = ScrubCheckpoint {
+            finished_secs: Some(self.finished_secs),
+            unfinished: IndexPosition::new(self.scan.as_ref().map(HealScan::position), progress),
+        };
+        self.checkpoint.save(self.store, value).await
     }
-}
-
-/// Waits while more than `known_offline` drives are offline, and returns the resulting number.
-///
-/// The wait is bounded, because verifying the remaining shards matters most while a drive is dead.
-async fn wait_for_drives(store: &Store, config: MaintenanceConfig, known_offline: usize) -> usize {
-    let deadline = Instant::now() + AVAILABILITY_TIMEOUT.min(config.scrub_interval);
-    while store.offline_drive_count() > known_offline && Instant::now() < deadline {
-        sleep(config.poll_interval).await;
-    }
-    store.offline_drive_count()
 }
 
 /// Returns the delay until the next scrub. It never exceeds `interval`, even if the clock was set
@@ -150,18 +136,6 @@ fn time_until_next_scrub(finished_secs: u64, now: u64, interval: Duration) -> Du
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn progress_round_trips_and_rejects_short_input() {
-        for position in [vec![], vec![0, 1, 2, 255]] {
-            let progress = Progress {
-                finished_secs: 1_800_000_000,
-                position,
-            };
-            assert_eq!(Progress::decode(&progress.encode()), Some(progress));
-        }
-        assert_eq!(Progress::decode(&[1, 2, 3]), None);
-    }
 
     #[test]
     fn restart_does_not_postpone_scrub() {

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use admin_types::jobs::JobKind;
 use futures_util::future::BoxFuture;
 use store::{ScanStats, Store, VerifiedDrive};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
-use crate::config::{MaintenanceConfigWatch, throttle};
+use crate::config::MaintenanceConfigWatch;
 use crate::environment::{ClusterEnvironment, DefaultEnvironment};
+use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 use crate::stats::MaintenanceStats;
 use crate::{expiry, heal_scan, scrub};
 
@@ -17,8 +18,8 @@ use crate::{expiry, heal_scan, scrub};
 ///
 /// The tasks end on [`Self::stop`] or drop. They can be cancelled at any point, because their
 /// commits run to completion independently.
-#[derive(Debug)]
 pub struct Maintenance {
+    runner: Arc<JobRunner>,
     stats: Arc<MaintenanceStats>,
     up_to_date_drives: watch::Receiver<Vec<VerifiedDrive>>,
     tasks: JoinSet<()>,
@@ -41,35 +42,31 @@ impl Maintenance {
         let stats = Arc::new(MaintenanceStats::default());
         let (up_to_date_tx, up_to_date_drives) = watch::channel(Vec::new());
         let mut tasks = JoinSet::new();
+        let runner = JobRunner::new(config_rx, environment);
         tasks.spawn(heal_hints(
+            Arc::clone(&runner),
             Arc::clone(&store),
-            config_rx.clone(),
             Arc::clone(&stats),
         ));
-        let scanning = heal_scan::run(
+        tasks.spawn(heal_scan::run(
+            Arc::clone(&runner),
             Arc::clone(&store),
-            config_rx.clone(),
             Arc::clone(&stats),
-            Arc::clone(&environment),
             up_to_date_tx,
-        );
-        tasks.spawn(scanning);
-        tasks.spawn(expiry::run(
-            Arc::clone(&store),
-            config_rx.clone(),
-            Arc::clone(&environment),
         ));
-        tasks.spawn(scrub::run(
-            store,
-            config_rx,
-            Arc::clone(&stats),
-            environment,
-        ));
+        tasks.spawn(expiry::run(Arc::clone(&runner), Arc::clone(&store)));
+        tasks.spawn(scrub::run(Arc::clone(&runner), store, Arc::clone(&stats)));
         Self {
+            runner,
             stats,
             up_to_date_drives,
             tasks,
         }
+    }
+
+    /// Returns the runner, with which the node's other jobs share the budget.
+    pub fn runner(&self) -> &Arc<JobRunner> {
+        &self.runner
     }
 
     /// Returns the maintenance counters.
@@ -93,30 +90,55 @@ impl Maintenance {
     }
 }
 
+async fn heal_hints(runner: Arc<JobRunner>, store: Arc<Store>, stats: Arc<MaintenanceStats>) {
+    runner
+        .run(JobKind::HealQueue, "", HealQueueJob { store, stats })
+        .await;
+}
+
 /// Heals the keys that reads and writes report as damaged.
-async fn heal_hints(
+struct HealQueueJob {
     store: Arc<Store>,
-    config_rx: MaintenanceConfigWatch,
     stats: Arc<MaintenanceStats>,
-) {
-    loop {
-        store.healer().wait_for_work().await;
-        let started = Instant::now();
-        match store.healer().heal_next().await {
+}
+
+impl Job for HealQueueJob {
+    async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
+        let mut done = progress.done();
+        if !progress.is_in_pass() {
+            self.store.healer().wait_for_work().await;
+            done = 0;
+        }
+        let queued = self.store.healer().queue_len() as u64;
+        progress.set(done, Extent::Items(done + queued));
+        Ok(())
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
+        match self.store.healer().heal_next().await {
             Some(Ok(healed)) => {
-                stats.record_hint();
+                self.stats.record_hint();
                 let delta = ScanStats {
                     repaired: healed.repaired,
                     collected_tombstones: healed.collected_tombstones,
                     discarded_records: healed.discarded_records,
                     ..ScanStats::default()
                 };
-                stats.record_repairs(&ScanStats::default(), &delta);
+                self.stats.record_repairs(&ScanStats::default(), &delta);
             }
-            Some(Err(error)) => tracing::warn!(%error, "failed to heal key reported as damaged"),
-            None => {}
+            Some(Err(error)) => {
+                tracing::warn!(%error, "failed to heal key reported as damaged");
+                progress.record_errors(1, error);
+            }
+            None => return Ok(Step::PassFinished),
         }
-        throttle(started, config_rx.current().heal_duty_percent).await;
+        progress.advance(1);
+        Ok(Step::Continue)
+    }
+
+    /// After a crash, the heal scan finds the keys that were queued (decision 0063).
+    async fn checkpoint(&mut self, _: &Progress) -> Result<(), JobError> {
+        Ok(())
     }
 }
 

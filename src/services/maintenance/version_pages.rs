@@ -1,11 +1,16 @@
 //! Paginated iteration over a bucket's versions.
 
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use store::{Error, ListRequest, ListedVersion, Store, VersionsRequest};
-use types::BucketId;
+use types::{BucketId, RecordHeader};
 
 /// Maximum number of versions per page.
 const PAGE_SIZE: usize = 1_000;
+
+/// A key and one of its versions.
+pub type KeyVersion = (Arc<str>, RecordHeader);
 
 /// A cursor over the pages of a version listing.
 pub struct VersionPages<'a> {
@@ -33,10 +38,11 @@ impl<'a> VersionPages<'a> {
         }
     }
 
-    /// Starts the listing after `key`.
+    /// Continues the listing after all versions of `key`.
     pub fn start_after(&mut self, key: &str) {
         if let Some(request) = &mut self.next_request {
             request.keys.after = Some(key.to_owned());
+            request.after_version = None;
         }
     }
 
@@ -47,26 +53,36 @@ impl<'a> VersionPages<'a> {
         }
     }
 
+    /// Returns whether the last page has been returned.
+    pub fn is_finished(&self) -> bool {
+        self.next_request.is_none()
+    }
+
     /// Returns the next page, or `None` after the last.
     ///
     /// # Errors
     ///
-    /// Fails if a set lacks a read quorum, which ends the listing.
-    pub fn next_page(&mut self) -> BoxFuture<'_, Result<Option<Vec<ListedVersion>>, Error>> {
+    /// Fails if a set lacks a read quorum. The next call requests the same page.
+    pub fn next_page(&mut self) -> BoxFuture<'_, Result<Option<Vec<KeyVersion>>, Error>> {
         Box::pin(self.fetch_page())
     }
 
-    async fn fetch_page(&mut self) -> Result<Option<Vec<ListedVersion>>, Error> {
-        let Some(mut request) = self.next_request.take() else {
+    async fn fetch_page(&mut self) -> Result<Option<Vec<KeyVersion>>, Error> {
+        let Some(request) = &mut self.next_request else {
             return Ok(None);
         };
-        let page = self.store.list_versions(&request).await?;
-        let last = page.entries.last().filter(|_| page.truncated);
-        if let Some(ListedVersion::Version { key, header, .. }) = last {
+        let page = self.store.list_versions(request).await?;
+        let versions = page.entries.into_iter().filter_map(|entry| match entry {
+            ListedVersion::Version { key, header, .. } => Some((key, header)),
+            ListedVersion::Prefix(_) => None,
+        });
+        let versions: Vec<KeyVersion> = versions.collect();
+        if let Some((key, header)) = versions.last().filter(|_| page.truncated) {
             request.keys.after = Some(key.to_string());
             request.after_version = Some(header.version);
-            self.next_request = Some(request);
+        } else {
+            self.next_request = None;
         }
-        Ok(Some(page.entries))
+        Ok(Some(versions))
     }
 }

@@ -6,8 +6,8 @@ use admin_types::replication::{DiffEntry, TargetStatus};
 use bytes::Bytes;
 use cluster_state::Bucket;
 use futures_util::{StreamExt, stream};
-use maintenance::VersionPages;
-use store::{Error, ListedVersion, Store};
+use maintenance::{KeyVersion, VersionPages};
+use store::{Error, Store};
 use tokio::sync::mpsc;
 use types::ObjectKey;
 
@@ -66,10 +66,8 @@ impl Backlog {
         Ok(())
     }
 
-    async fn describe(&self, listed: ListedVersion) -> Result<Option<DiffEntry>, Error> {
-        let ListedVersion::Version { key, header, .. } = listed else {
-            return Ok(None);
-        };
+    async fn describe(&self, listed: KeyVersion) -> Result<Option<DiffEntry>, Error> {
+        let (key, header) = listed;
         let parsed = ObjectKey::parse(&key).map_err(|_| Error::Damaged)?;
         let found = self
             .store

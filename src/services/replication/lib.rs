@@ -2,7 +2,7 @@
 //!
 //! [`ReplicationRules`] queues a task with each change that a rule selects. The key's leaseholder
 //! then reads the version's present state, makes the target match it, and stores a *receipt* in
-//! the version. A scan on the Raft leader queues the versions that lack a current receipt.
+//! the version. A background scan queues the versions that lack a current receipt.
 //!
 //! # Invariants
 //!

@@ -8,6 +8,7 @@ use cluster_state::{Bucket, ClusterState, Command, RemoteTarget, ReplicationChan
 use cluster_state::{BucketSetting, ProposeError, TargetConfig};
 use futures_util::future::{BoxFuture, ready};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use maintenance::JobRunner;
 use parking_lot::Mutex;
 use s3_client::{ByteStream, RemoteKey};
 use store::{Receipt, Store, StoredVersion};
@@ -23,6 +24,7 @@ use crate::remote::Remote;
 /// The services of the node that replication uses.
 pub(crate) struct Services {
     pub(crate) store: Arc<Store>,
+    pub(crate) runner: Arc<JobRunner>,
     pub(crate) cluster_state: Arc<ClusterState>,
     pub(crate) decryptor: Box<dyn VersionDecryptor>,
     /// The node's address.

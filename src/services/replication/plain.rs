@@ -6,7 +6,6 @@
 use http::{HeaderMap, HeaderValue};
 use maintenance::VersionPages;
 use s3_client::ApiResponse;
-use store::ListedVersion;
 use types::VersionId;
 
 use crate::consumer::Source;
@@ -64,15 +63,11 @@ impl Link {
         let mut pages = VersionPages::new(&self.services.store, self.bucket, key);
         pages.set_page_size(16);
         while let Some(page) = pages.next_page().await? {
-            for entry in page {
-                let id = match entry {
-                    ListedVersion::Version {
-                        key: listed,
-                        header,
-                        ..
-                    } if *listed == *key => header.version,
-                    _ => return Ok(undelivered),
-                };
+            for (listed, header) in page {
+                if *listed != *key {
+                    return Ok(undelivered);
+                }
+                let id = header.version;
                 let Some(found) = &self.load(source.key, id).await? else {
                     continue;
                 };

@@ -15,6 +15,7 @@ use cluster_state::{
     Bucket, ClusterState, IndexKey, RemoteTarget, ReplicationChange, State, TargetConfig,
 };
 use futures_util::future::BoxFuture;
+use maintenance::JobRunner;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use s3_types::S3Error;
@@ -23,7 +24,7 @@ use support::RateLimiter;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-use types::Slot;
+use types::{BucketId, Slot};
 
 use crate::backlog::{Backlog, BacklogFilter};
 use crate::counters::{NodeReport, TargetReport};
@@ -51,6 +52,8 @@ pub type FetchPeerReports =
 pub struct ReplicatorConfig {
     /// The object store.
     pub store: Arc<Store>,
+    /// Runs the scans.
+    pub runner: Arc<JobRunner>,
     /// Holds the rules and targets.
     pub cluster_state: Arc<ClusterState>,
     /// Divides the transfers to the standby among the owners of the buckets.
@@ -101,6 +104,11 @@ impl Drop for StopGuard {
     }
 }
 
+/// Returns the slot whose leaseholder scans a bucket. Bucket IDs are random.
+fn scanner_slot(bucket: BucketId) -> usize {
+    (bucket.as_u64() % u64::from(Slot::COUNT)) as usize
+}
+
 fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     tasks.spawn(task);
@@ -113,6 +121,7 @@ impl Replicator {
         Arc::new(Self {
             services: Arc::new(Services {
                 store: config.store,
+                runner: config.runner,
                 cluster_state: config.cluster_state,
                 decryptor: config.decryptor,
                 node: config.node,
@@ -202,7 +211,11 @@ impl Replicator {
                 let share = |limit: u64| limit.saturating_mul(slots) / u64::from(Slot::COUNT);
                 let throttle = &running.link.meter.throttle;
                 throttle.set_limit(target.config.bandwidth.map(share));
-                running.schedule_scan(target, cluster_state.is_leader());
+                let scanner = state.leases.get(scanner_slot(bucket.id()));
+                running.schedule_scan(
+                    target,
+                    scanner.is_some_and(|lease| lease.node == cluster_state.node()),
+                );
                 links.insert(target.id, running);
             }
         }
@@ -369,12 +382,12 @@ impl Replicator {
 }
 
 impl RunningLink {
-    /// On the Raft leader, runs the target's scan, or requests the next one when that is due.
-    fn schedule_scan(&mut self, target: &RemoteTarget, is_leader: bool) {
+    /// On the assigned node, runs the target's scan, or requests the next one when that is due.
+    fn schedule_scan(&mut self, target: &RemoteTarget, is_assigned: bool) {
         let now_ms = self.link.services.cluster_state.now().as_millis();
         let is_due = |ended_ms: u64| now_ms.saturating_sub(ended_ms) >= SCAN_INTERVAL_MS;
         let scan = target.scan.as_ref();
-        let Some(scan) = scan.filter(|scan| is_leader && scan.ended_ms.is_none_or(is_due)) else {
+        let Some(scan) = scan.filter(|scan| is_assigned && scan.ended_ms.is_none_or(is_due)) else {
             self.scan = None;
             return;
         };

@@ -1,18 +1,24 @@
 //! The scan that finds the versions that a target may lack: existing objects, those of a resync, and
 //! those whose changes did not fit into the queue.
 //!
-//! The Raft leader runs it, and stores its position in the cluster state. It sends nothing itself.
-//! It queues a few versions at a time and waits for their receipts, so order and bandwidth are
+//! One node per target runs it, and stores its position in the cluster state. It sends nothing
+//! itself. It queues a few versions at a time and polls their receipts, so order and bandwidth are
 //! enforced in one place.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{ProposeError, ReplicationChange, Scan};
-use futures_util::{StreamExt, stream};
-use maintenance::{VersionPages, sync_leaseholders};
-use store::{ListedVersion, Receipt, ReceiptState};
-use tokio::time::{Instant, sleep};
+use admin_types::jobs::JobKind;
+use cluster_state::{ReplicationChange, Scan};
+use futures_util::future::join_all;
+use maintenance::{
+    Extent, Job, JobError, KeyVersion, Progress, Step, VersionPages, sync_leaseholders,
+};
+use store::{Receipt, ReceiptState};
+use support::Backoff;
+use tokio::sync::SemaphorePermit;
+use tokio::time::{Instant, sleep_until};
 use types::{ObjectKey, RecordHeader};
 
 use crate::link::Link;
@@ -20,9 +26,7 @@ use crate::status::{Status, Version};
 
 /// The number of versions that are examined or awaited concurrently.
 const CONCURRENCY: usize = 32;
-/// Minimum time between progress updates in the cluster state.
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(2);
-/// The pause after an error, and the longest between two reads of a receipt.
+/// The longest time between two reads of a receipt.
 const POLL_INTERVAL_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(20);
 /// How long to wait for a receipt before queueing the version again, in case the queue was full.
@@ -36,89 +40,181 @@ const WAIT_MAX: Duration = Duration::from_secs(300);
 /// The slowest transfer that the scan waits for, in bytes per second.
 const TRANSFER_RATE_MIN: u64 = 10_000;
 
-#[derive(Debug, thiserror::Error)]
-enum Error {
-    #[error(transparent)]
-    Store(#[from] store::Error),
-    #[error(transparent)]
-    ClusterState(#[from] ProposeError),
+/// One run of a scan, from its stored position.
+struct ScanJob<'a> {
+    link: &'a Link,
+    scan: Scan,
+    /// The last progress that was stored.
+    saved: Scan,
+    pages: VersionPages<'a>,
+    /// A permit per page lets a small bucket finish while large ones are being copied to a standby.
+    page_permit: Option<SemaphorePermit<'a>>,
+    /// The rest of the last page.
+    listed: VecDeque<KeyVersion>,
+    /// The versions that are being examined, in listing order.
+    window: VecDeque<Candidate>,
+    /// The key of the last counted version. It may have more versions.
+    last_key: Option<Arc<str>>,
+}
+
+/// A version that the target may lack.
+struct Candidate {
+    key: Arc<str>,
+    header: RecordHeader,
+    outcome: Option<Examined>,
+    next_poll: Instant,
+    poll_backoff: Backoff,
+    /// When to queue the version again. `None` until it was first queued.
+    next_request: Option<Instant>,
+    request_backoff: Backoff,
+    waiting_since: Instant,
+}
+
+impl Candidate {
+    fn new(key: Arc<str>, header: RecordHeader) -> Self {
+        Self {
+            key,
+            header,
+            outcome: None,
+            next_poll: Instant::now(),
+            poll_backoff: Backoff::new(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX),
+            next_request: None,
+            request_backoff: Backoff::new(REQUEST_INTERVAL, REQUEST_INTERVAL_MAX),
+            waiting_since: Instant::now(),
+        }
+    }
+
+    async fn poll(&mut self, link: &Link) -> Result<(), store::Error> {
+        if self.outcome.is_none() && self.next_poll <= Instant::now() {
+            self.outcome = match link.examine(self).await {
+                Err(store::Error::Damaged) => Some(Examined::Failed),
+                outcome => outcome?,
+            };
+            self.next_poll = Instant::now() + self.poll_backoff.next_delay();
+        }
+        Ok(())
+    }
+}
+
+impl Job for ScanJob<'_> {
+    async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
+        let services = &self.link.services;
+        if !progress.is_in_pass() {
+            progress.set(self.scan.scanned, Extent::Versions(Some(self.link.bucket)));
+            // A leaseholder that lacks the rules would queue nothing for writes behind the scan.
+            sync_leaseholders(&services.cluster_state, &services.store).await?;
+        }
+        while self.window.len() < CONCURRENCY
+            && let Some((key, header)) = self.listed.pop_front()
+        {
+            self.window.push_back(Candidate::new(key, header));
+        }
+        let awaited = self
+            .window
+            .iter()
+            .filter(|candidate| candidate.outcome.is_none());
+        if let Some(next_poll) = awaited.map(|candidate| candidate.next_poll).min() {
+            if !self.link.meter.counters.lock().is_online() {
+                progress.set_waiting("the replication target");
+            }
+            sleep_until(next_poll).await;
+        } else if self.link.is_standby {
+            self.page_permit = None;
+            progress.set_waiting("the scans of other buckets");
+            self.page_permit = services.standby_scans.acquire().await.ok();
+        }
+        Ok(())
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
+        let link = self.link;
+        if self.window.is_empty() {
+            self.listed
+                .extend(self.pages.next_page().await?.into_iter().flatten());
+        }
+        let polls: Vec<_> = self
+            .window
+            .iter_mut()
+            .map(|candidate| candidate.poll(link))
+            .collect();
+        let polled: Result<(), _> = join_all(polls).await.into_iter().collect();
+        while let Some(Candidate {
+            key,
+            header,
+            outcome: Some(outcome),
+            ..
+        }) = self
+            .window
+            .pop_front_if(|candidate| candidate.outcome.is_some())
+        {
+            if let Some(finished) = self
+                .last_key
+                .replace(Arc::clone(&key))
+                .filter(|last| *last != key)
+            {
+                self.scan.after = Some(finished.to_string());
+            }
+            count(&mut self.scan, outcome, header.size);
+            progress.advance(1);
+            if let Examined::Failed = outcome {
+                progress.record_errors(1, format!("failed to replicate a version of {key}"));
+            }
+        }
+        polled?;
+        if !(self.pages.is_finished() && self.listed.is_empty() && self.window.is_empty()) {
+            return Ok(Step::Continue);
+        }
+        let now_ms = link.services.cluster_state.now().as_millis();
+        if self.scan.ended_ms.replace(now_ms).is_none() {
+            tracing::info!(
+                bucket = link.bucket_name,
+                endpoint = link.config.endpoint,
+                scanned = self.scan.scanned,
+                replicated = self.scan.replicated.0,
+                failed = self.scan.failed.0,
+                skipped = self.scan.skipped,
+                "replication scan finished"
+            );
+        }
+        self.checkpoint(progress).await?;
+        Ok(Step::Exit)
+    }
+
+    async fn checkpoint(&mut self, _: &Progress) -> Result<(), JobError> {
+        if self.scan != self.saved {
+            let change = ReplicationChange::AdvanceScan {
+                target: self.link.target,
+                scan: self.scan.clone(),
+            };
+            self.link.propose(change).await?;
+            self.saved.clone_from(&self.scan);
+        }
+        Ok(())
+    }
 }
 
 impl Link {
     /// Runs a scan from its stored position to its end.
-    pub(crate) async fn run_scan(self: Arc<Self>, mut scan: Scan) {
-        let (bucket, endpoint) = (&self.bucket_name, &self.config.endpoint);
-        while let Err(error) = self.continue_scan(&mut scan).await {
-            tracing::warn!(bucket, endpoint, %error, "replication scan interrupted; it will resume");
-            sleep(POLL_INTERVAL_MAX * 5).await;
-        }
-        let (scanned, replicated, failed) = (scan.scanned, scan.replicated.0, scan.failed.0);
-        tracing::info!(
-            bucket,
-            endpoint,
-            scanned,
-            replicated,
-            failed,
-            skipped = scan.skipped,
-            "replication scan finished"
-        );
-    }
-
-    async fn continue_scan(&self, scan: &mut Scan) -> Result<(), Error> {
-        let store = &self.services.store;
-        // A leaseholder that lacks the rules would queue nothing for writes behind the scan.
-        sync_leaseholders(&self.services.cluster_state, store).await?;
-        let mut pages = VersionPages::new(store, self.bucket, "");
+    pub(crate) async fn run_scan(self: Arc<Self>, scan: Scan) {
+        let mut pages = VersionPages::new(&self.services.store, self.bucket, "");
         if let Some(key) = &scan.after {
             pages.start_after(key);
         }
-        let (mut last_key, mut last_checkpoint) = (None::<Arc<str>>, Instant::now());
-        while let Some(page) = pages.next_page().await? {
-            // A permit per page lets a small bucket finish while large ones are being copied.
-            let _permit = match self.is_standby {
-                true => self.services.standby_scans.acquire().await.ok(),
-                false => None,
-            };
-            let (started, mut has_waited) = (Instant::now(), false);
-            let versions = page.into_iter().filter_map(|entry| match entry {
-                ListedVersion::Version { key, header, .. } => Some((key, header)),
-                ListedVersion::Prefix(_) => None,
-            });
-            let examine = |(key, header): (Arc<str>, RecordHeader)| async move {
-                let status = self.examine(&key, &header).await;
-                (key, header.size, status)
-            };
-            let pending: Vec<_> = versions.map(examine).collect();
-            let mut results = stream::iter(pending).buffered(CONCURRENCY);
-            while let Some((key, size, status)) = results.next().await {
-                if let Some(done) = last_key.replace(Arc::clone(&key)).filter(|it| *it != key) {
-                    scan.after = Some(done.to_string());
-                }
-                let status = match status {
-                    Err(store::Error::Damaged) => Examined::Failed,
-                    status => status?,
-                };
-                count(scan, status, size);
-                has_waited |= matches!(status, Examined::Sent | Examined::Failed);
-                if last_checkpoint.elapsed() >= CHECKPOINT_INTERVAL {
-                    self.checkpoint(scan).await?;
-                    last_checkpoint = Instant::now();
-                }
-            }
-            if !has_waited {
-                // Reading receipts leaves at least half of the time to clients.
-                sleep(started.elapsed()).await;
-            }
-        }
-        scan.ended_ms = Some(self.services.cluster_state.now().as_millis());
-        Ok(self.checkpoint(scan).await?)
-    }
-
-    async fn checkpoint(&self, scan: &Scan) -> Result<(), ProposeError> {
-        let target = self.target;
-        let scan = scan.clone();
-        self.propose(ReplicationChange::AdvanceScan { target, scan })
-            .await
+        let job = ScanJob {
+            link: &self,
+            saved: scan.clone(),
+            scan,
+            pages,
+            page_permit: None,
+            listed: VecDeque::new(),
+            window: VecDeque::new(),
+            last_key: None,
+        };
+        let target = format!("{} to {}", self.bucket_name, self.config.endpoint);
+        self.services
+            .runner
+            .run(JobKind::ReplicationScan, &target, job)
+            .await;
     }
 
     /// Returns whether a rule may cover a version, without reading its metadata.
@@ -131,48 +227,48 @@ impl Link {
         })
     }
 
-    /// Queues a version if the target may lack it, and waits for the outcome.
-    async fn examine(&self, key: &str, header: &RecordHeader) -> Result<Examined, store::Error> {
-        if !self.may_be_due(key) {
-            return Ok(Examined::Skipped);
+    /// Queues a version if the target may lack it. Returns `None` while the outcome is open.
+    async fn examine(&self, candidate: &mut Candidate) -> Result<Option<Examined>, store::Error> {
+        let Candidate {
+            header,
+            next_request,
+            ..
+        } = *candidate;
+        if !self.may_be_due(&candidate.key) {
+            return Ok(Some(Examined::Skipped));
         }
-        let key = ObjectKey::parse(key).map_err(|_| store::Error::Damaged)?;
-        let (mut next_request, mut interval) = (None::<Instant>, REQUEST_INTERVAL);
-        let (mut pause, mut waiting_since) = (POLL_INTERVAL_MIN, Instant::now());
+        let key = ObjectKey::parse(&candidate.key).map_err(|_| store::Error::Damaged)?;
         let wait_max = WAIT_MAX + Duration::from_secs(header.size / TRANSFER_RATE_MIN);
-        loop {
-            if !self.meter.counters.lock().is_online() {
-                waiting_since = Instant::now();
-            }
-            // The entry that is queued also sends a null version that has replaced this one.
-            let found = self.load(&key, header.version).await?;
-            let status = found
-                .filter(|it| next_request.is_none() || it.header.modified == header.modified)
-                .and_then(|found| {
-                    let state = self.services.cluster_state.view();
-                    let (bucket, target) = self.resolve(&state)?;
-                    Some(
-                        Version::new(bucket, key.as_str(), &found.header, &found.metadata)
-                            .assess(target),
-                    )
-                });
-            match (status, next_request) {
-                (Some(Err(_)), _) => return Ok(Examined::Skipped),
-                (None, _) | (Some(Ok(Status::Completed)), None) => return Ok(Examined::Unchanged),
-                (Some(Ok(Status::Completed)), Some(_)) => return Ok(Examined::Sent),
-                (Some(Ok(Status::Failed)), Some(_)) => return Ok(Examined::Failed),
-                _ if waiting_since.elapsed() > wait_max => return Ok(Examined::Failed),
-                (_, Some(next)) if Instant::now() < next => {}
-                _ => {
-                    let request = Receipt::new(self.target, ReceiptState::Requested);
-                    self.record(&key, header.version, request).await?;
-                    next_request = Some(Instant::now() + interval);
-                    interval = REQUEST_INTERVAL_MAX.min(interval * 2);
-                }
-            }
-            sleep(pause).await;
-            pause = POLL_INTERVAL_MAX.min(pause * 2);
+        if next_request.is_none() || !self.meter.counters.lock().is_online() {
+            candidate.waiting_since = Instant::now();
         }
+        // The entry that is queued also sends a null version that has replaced this one.
+        let found = self.load(&key, header.version).await?;
+        let status = found
+            .filter(|found| next_request.is_none() || found.header.modified == header.modified)
+            .and_then(|found| {
+                let state = self.services.cluster_state.view();
+                let (bucket, target) = self.resolve(&state)?;
+                Some(
+                    Version::new(bucket, key.as_str(), &found.header, &found.metadata)
+                        .assess(target),
+                )
+            });
+        Ok(match (status, next_request) {
+            (Some(Err(_)), _) => Some(Examined::Skipped),
+            (None, _) | (Some(Ok(Status::Completed)), None) => Some(Examined::Unchanged),
+            (Some(Ok(Status::Completed)), Some(_)) => Some(Examined::Sent),
+            (Some(Ok(Status::Failed)), Some(_)) => Some(Examined::Failed),
+            _ if candidate.waiting_since.elapsed() > wait_max => Some(Examined::Failed),
+            (_, Some(next)) if Instant::now() < next => None,
+            _ => {
+                let request = Receipt::new(self.target, ReceiptState::Requested);
+                self.record(&key, header.version, request).await?;
+                candidate.next_request =
+                    Some(Instant::now() + candidate.request_backoff.next_delay());
+                None
+            }
+        })
     }
 }
 

@@ -9,6 +9,7 @@ mod groups;
 mod heal;
 mod history;
 pub(crate) mod info;
+mod jobs;
 pub(crate) mod key_info;
 pub(crate) mod keys;
 mod kms;
@@ -54,6 +55,8 @@ pub(crate) enum AdminCommand {
     FaultTolerance(fault_map::FaultMapArgs),
     /// Show request, traffic and resource metrics of up to the last 24 hours.
     MetricsHistory(history::HistoryArgs),
+    /// Show, pause and throttle background jobs, such as heal, scrub and lifecycle.
+    Jobs(jobs::JobsArgs),
     /// Limit the request rate and bandwidth of users and buckets.
     #[command(subcommand)]
     Limit(tenants::LimitCommand),
@@ -128,6 +131,7 @@ impl AdminCommand {
             Self::Access(command) => command.run(session).await,
             Self::FaultTolerance(command) => command.run(session).await,
             Self::MetricsHistory(command) => command.run(session).await,
+            Self::Jobs(command) => command.run(session).await,
             Self::Limit(command) => command.run(session).await,
             Self::Top(command) => command.run(session).await,
             Self::Root(subcommand) => subcommand.run(session).await,

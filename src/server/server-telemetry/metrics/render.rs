@@ -84,6 +84,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             certificate(page, snapshot);
             gossip(page, snapshot);
             lifecycle(page, &snapshot.lifecycle);
+            super::jobs::write(page, &snapshot.jobs);
             queue::write(page, &snapshot.queue);
             drives(page, snapshot);
             object_lock(page, snapshot);

@@ -103,6 +103,8 @@ pub struct MetricsSnapshot {
     pub certificate_expiry_s: Option<u64>,
     /// This node's counters for each remote target.
     pub replication: Vec<replication::TargetReport>,
+    /// The status of this node's background jobs.
+    pub jobs: Vec<admin_types::jobs::KindStatus>,
     /// The primary or standby site.
     pub sites: admin_types::standby::SiteStatus,
     /// Heal statistics.

@@ -20,7 +20,9 @@ use crate::error::Error;
 use crate::heal::coverage::ScanCoverage;
 use crate::heal::scope::ScanScope;
 use crate::heal::{HealMode, heal};
-use crate::list::union_scan::{DriveContent, KeyReplicas, UnionScan};
+use crate::list::union_scan::{
+    DriveContent, KeyReplicas, UnionScan, join_position, split_position,
+};
 use crate::protocol::heal::{DriveCoverage, HealDepth, KeyHealReport, VerifiedDrive};
 use crate::queue::DurableQueue;
 use crate::record::location::{SlotMask, locate_record};
@@ -217,11 +219,7 @@ impl HealScan {
         depth: HealDepth,
         position: Option<&[u8]>,
     ) -> Self {
-        let split = position.and_then(|position| position.split_first_chunk::<2>());
-        let (set, start_key) = match split {
-            Some((set, start_key)) => (usize::from(u16::from_be_bytes(*set)), start_key.to_vec()),
-            None => (0, Vec::new()),
-        };
+        let (set, start_key) = split_position(position.unwrap_or_default());
         Self {
             deployment,
             sets: sets.to_vec(),
@@ -275,14 +273,13 @@ impl HealScan {
 
     /// Returns an opaque position from which to resume after a restart.
     pub fn position(&self) -> Vec<u8> {
-        let set = u16::try_from(self.set).unwrap_or(u16::MAX).to_be_bytes();
         let key = self
             .progress
             .as_ref()
             .map_or(self.start_key.as_slice(), |progress| {
                 progress.union.position()
             });
-        [set.as_slice(), key].concat()
+        join_position(self.set, key)
     }
 
     /// Processes the next batch of keys. Returns `false` at the end.
@@ -411,7 +408,7 @@ impl HealScan {
             .map(|(lease, _)| set.leaseholder.committed_sequence(*lease));
         let committed = committed.collect();
         let check_all_files = self.depth == HealDepth::Shards
-            || set.full_file_check.take_due(set.offline_count() == 0);
+            || from_start && set.full_file_check.take_due(set.offline_count() == 0);
         let scope = match self.changes_only && !check_all_files {
             true => ScanScope::changes(set, &held).await,
             false => ScanScope::full(&held),

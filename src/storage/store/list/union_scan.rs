@@ -14,6 +14,18 @@ use crate::set::ErasureSet;
 /// The page size, in records, while a drive's index is intact.
 const PAGE_LEN: usize = 1_000;
 
+/// Encodes a position in a scan of all sets: `set number (2, big endian) ‖ index key`.
+pub(crate) fn join_position(set: usize, index_key: &[u8]) -> Vec<u8> {
+    let set = u16::try_from(set).unwrap_or(u16::MAX);
+    [&set.to_be_bytes(), index_key].concat()
+}
+
+/// Reverses [`join_position`]. An empty position is the start.
+pub(crate) fn split_position(position: &[u8]) -> (usize, Vec<u8>) {
+    let (set, index_key) = position.split_first_chunk().unwrap_or((&[0; 2], &[]));
+    (u16::from_be_bytes(*set).into(), index_key.to_vec())
+}
+
 /// The state of one drive's scan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CursorState {

@@ -9,7 +9,7 @@ use futures_util::stream::{StreamExt, TryStreamExt};
 use lifecycle::{ActionKind, Clock, DayLength, Rules};
 use types::{BucketId, ObjectKey, RecordHeader, SequenceNumber, Slot, VersionId};
 
-use crate::error::{Cause, Error};
+use crate::error::Error;
 use crate::expiry::{Evaluation, has_late_successor};
 use crate::list::ListRequest;
 use crate::list::versions::list_histories;
@@ -136,14 +136,14 @@ impl<'a> Expirer<'a> {
         self.store.sets.first()?.lifecycle_clock()
     }
 
-    /// Returns the sets that this process must scan.
+    /// Returns the cluster-wide IDs of the sets that this process must scan.
     ///
     /// Each set belongs to the leaseholder of one fixed slot, so it has one scanner, and another
     /// node takes over after a failure.
     pub fn assigned_sets(self) -> Vec<usize> {
         let sets = self.store.pools.sets_in_use(&self.store.sets).into_iter();
         let assigned = sets.filter(|set| set.leaseholder.holds(scanner_slot(set.global_id)));
-        assigned.map(|set| set.number).collect()
+        assigned.map(|set| set.global_id).collect()
     }
 
     /// Evaluates the next page of a scan. Changes nothing.
@@ -180,12 +180,10 @@ impl<'a> Expirer<'a> {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let Some(number) = scan.set else {
-            return self.store.list_across_pools(list).await;
-        };
-        let set = self.store.sets.get(number);
-        let set = set.ok_or(Error::Unavailable(Cause::NoSuchSet))?;
-        list(vec![Arc::clone(set)]).await
+        match scan.set {
+            Some(id) => list(vec![Arc::clone(self.store.set_by_id(id)?)]).await,
+            None => self.store.list_across_pools(list).await,
+        }
     }
 
     async fn scan_versions(self, scan: &ExpiryScan, prefix: &str) -> Result<ExpiryPage, Error> {

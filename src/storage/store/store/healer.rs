@@ -214,9 +214,10 @@ impl<'a> Healer<'a> {
     /// Creates a heal scan that omits the records that are known to be on all drives.
     ///
     /// It visits every key of a slot for which some drive has no heal watermark, for example
-    /// because it is rebuilding (decision 0063).
-    pub fn scan_changes(self) -> HealScan {
-        self.scan(HealDepth::Records, None).changes_only()
+    /// because it is rebuilding (decision 0063). A scan that resumes from a `position` repairs
+    /// keys, but is never complete.
+    pub fn scan_changes(self, position: Option<&[u8]>) -> HealScan {
+        self.scan(HealDepth::Records, position).changes_only()
     }
 
     /// Returns the valid local scan results, with global set IDs.

@@ -6,12 +6,11 @@ use std::sync::Arc;
 use drive::{KeySpace, RecordKey, VersionSelector};
 use futures_util::future::{BoxFuture, join_all};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
-use tokio::time::{Instant, sleep};
 use types::{Epoch, Slot};
 
 use crate::commit::recovery::recover_key;
 use crate::error::Error;
-use crate::list::union_scan::{KeyReplicas, UnionScan};
+use crate::list::union_scan::{KeyReplicas, UnionScan, join_position, split_position};
 use crate::migration::relocate::MoveOutcome;
 use crate::migration::{KeyMigration, newest_upload};
 use crate::multipart::SetUploads;
@@ -24,10 +23,14 @@ use crate::store::Store;
 
 /// How many keys are moved concurrently.
 const MOVE_CONCURRENCY: usize = 8;
+/// The maximum number of record keys that one step visits.
+const KEYS_PER_STEP_MAX: usize = 512;
 
 /// The result of one migration pass.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MigrationPassStats {
+    /// Record keys that were visited in the source sets.
+    pub visited: u64,
     /// Keys that were moved.
     pub moved: u64,
     /// Keys that could not be moved yet. The next pass retries them.
@@ -40,8 +43,94 @@ pub struct MigrationPassStats {
 /// The slots in which a pass found no live key, with their lease epochs.
 type EmptySlots = BTreeMap<Slot, Epoch>;
 
-/// Returns whether a pass should continue.
-type ContinueFn<'a> = &'a (dyn Fn() -> bool + Sync);
+/// An incremental pass over the migrating slots that this process holds.
+pub struct MigrationPass<'a> {
+    migrator: Migrator<'a>,
+    /// The index of the current set.
+    set: usize,
+    start_key: Vec<u8>,
+    /// A resumed pass has not seen all keys, so it finishes no slot.
+    is_resumed: bool,
+    /// The scan of the current set, and its slots without a live key so far.
+    current: Option<(UnionScan, EmptySlots)>,
+    /// By pool, the slots that were empty in each of its finished sets.
+    empty_slots: BTreeMap<u16, EmptySlots>,
+    stats: MigrationPassStats,
+}
+
+impl MigrationPass<'_> {
+    /// Returns the statistics so far. Finished slots are added at the end.
+    pub fn stats(&self) -> &MigrationPassStats {
+        &self.stats
+    }
+
+    /// Returns an opaque position from which to resume after a restart.
+    pub fn position(&self) -> Vec<u8> {
+        match &self.current {
+            Some((union, _)) => join_position(self.set, union.position()),
+            None => join_position(self.set, &self.start_key),
+        }
+    }
+
+    /// Moves the next batch of keys. Returns `false` at the end.
+    pub fn step(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let migrator = self.migrator;
+            let Some(set) = migrator.store.sets.get(self.set) else {
+                let by_pool = std::mem::take(&mut self.empty_slots);
+                self.stats
+                    .finished_slots
+                    .extend(by_pool.into_values().flatten());
+                return false;
+            };
+            let Some((union, found)) = &mut self.current else {
+                self.start_set(set).await;
+                return true;
+            };
+            if !migrator
+                .move_batch(set, union, found, &mut self.stats)
+                .await
+            {
+                let is_complete = union.is_complete() && !self.is_resumed;
+                found.retain(|slot, epoch| {
+                    is_complete
+                        && set
+                            .leaseholder
+                            .lease(*slot)
+                            .is_ok_and(|lease| lease.epoch == *epoch)
+                });
+                migrator.migrate_queue(set, found).await;
+                let found = std::mem::take(found);
+                self.finish_set(set, found);
+            }
+            true
+        })
+    }
+
+    async fn start_set(&mut self, set: &Arc<ErasureSet>) {
+        let start_key = std::mem::take(&mut self.start_key);
+        let mut leases = set.leaseholder.leases();
+        leases.retain(|lease| is_outgoing(set, lease));
+        if leases.is_empty() {
+            return self.finish_set(set, EmptySlots::new());
+        }
+        let raised = raise_fences(set, leases).await.into_iter();
+        let fully_fenced = raised.filter(|(_, drives)| *drives == DriveMask::all(set.len()));
+        let slots = fully_fenced.map(|(lease, _)| (lease.fence.slot, lease.epoch));
+        self.current = Some((UnionScan::new(set, start_key), slots.collect()));
+    }
+
+    /// A slot's keys are spread over all sets of its pool, so it must be found empty in each. That
+    /// includes a set that was skipped before the slot started to move.
+    fn finish_set(&mut self, set: &ErasureSet, found: EmptySlots) {
+        self.empty_slots
+            .entry(set.pool)
+            .and_modify(|known| known.retain(|slot, epoch| found.get(slot) == Some(&*epoch)))
+            .or_insert(found);
+        self.current = None;
+        self.set += 1;
+    }
+}
 
 /// Moves keys between the pools of a store. Created by [`Store::migrator`].
 #[derive(Clone, Copy)]
@@ -55,65 +144,49 @@ impl<'a> Migrator<'a> {
         self.store.pools.is_migrating()
     }
 
-    /// Makes one pass over the migrating slots that this process holds, and moves their keys. Stops
-    /// early if `should_continue` returns `false`.
-    pub fn run_pass(self, should_continue: ContinueFn<'a>) -> BoxFuture<'a, MigrationPassStats> {
-        // Boxed so that the future is compiled in this crate and not in the caller's.
-        Box::pin(self.migrate_sets(should_continue))
-    }
-
-    async fn migrate_sets(self, should_continue: ContinueFn<'_>) -> MigrationPassStats {
-        let mut stats = MigrationPassStats::default();
-        let mut empty_slots: BTreeMap<u16, Option<EmptySlots>> = BTreeMap::new();
-        for set in &self.store.sets {
-            if !set
-                .leaseholder
+    /// Returns whether this process holds a migrating slot.
+    pub fn has_work(self) -> bool {
+        let has_work = |set: &Arc<ErasureSet>| {
+            set.leaseholder
                 .leases()
                 .iter()
                 .any(|lease| is_outgoing(set, lease))
-            {
-                continue;
-            }
-            let mut found = self.migrate_set(set, should_continue, &mut stats).await;
-            self.migrate_queue(set, &mut found).await;
-            // A slot's keys are spread over all sets of the pool.
-            let pool_slots = empty_slots.entry(set.pool).or_default();
-            *pool_slots = Some(match pool_slots.take() {
-                None => found,
-                Some(mut known) => {
-                    known.retain(|slot, epoch| found.get(slot) == Some(&*epoch));
-                    known
-                }
-            });
-        }
-        stats.finished_slots = empty_slots.into_values().flatten().flatten().collect();
-        stats
+        };
+        self.is_migrating() && self.store.sets.iter().any(has_work)
     }
 
-    /// Moves the outgoing keys of one set, and returns the slots that were already empty.
-    async fn migrate_set(
+    /// Creates a pass that starts at the beginning, or at the position of an earlier one.
+    pub fn pass(self, position: Option<&[u8]>) -> MigrationPass<'a> {
+        let (set, start_key) = split_position(position.unwrap_or_default());
+        MigrationPass {
+            migrator: self,
+            set,
+            start_key,
+            is_resumed: position.is_some(),
+            current: None,
+            empty_slots: BTreeMap::new(),
+            stats: MigrationPassStats::default(),
+        }
+    }
+
+    /// Moves the next outgoing keys of a set, and removes their slots from `empty_slots`. Returns
+    /// whether the set may have more.
+    async fn move_batch(
         self,
         set: &Arc<ErasureSet>,
-        should_continue: ContinueFn<'_>,
+        union: &mut UnionScan,
+        empty_slots: &mut EmptySlots,
         stats: &mut MigrationPassStats,
-    ) -> EmptySlots {
-        let mut leases = set.leaseholder.leases();
-        leases.retain(|lease| is_outgoing(set, lease));
-        let raised = raise_fences(set, leases).await;
-        let all = DriveMask::all(set.len());
-        let fully_fenced = raised
-            .iter()
-            .filter(|(_, drive_indices)| *drive_indices == all);
-        let mut empty_slots: EmptySlots = fully_fenced
-            .map(|(it, _)| (it.fence.slot, it.epoch))
-            .collect();
-        let mut union = UnionScan::new(set, Vec::new());
+    ) -> bool {
         let mut batch: Vec<KeyMigration> = Vec::new();
-        loop {
-            let next = union.next().await;
-            let at_end = next.is_none();
-            if let Some(replicas) = next
-                && let Some(record_key) = RecordKey::from_bytes(&replicas.record_key)
+        let mut has_more = true;
+        for _ in 0..KEYS_PER_STEP_MAX {
+            let Some(replicas) = union.next().await else {
+                has_more = false;
+                break;
+            };
+            stats.visited += 1;
+            if let Some(record_key) = RecordKey::from_bytes(&replicas.record_key)
                 && (!replicas.all_versions_deleted() || record_key.space() == KeySpace::Uploads)
                 && let Some(migration) = self.migration_for(set, &record_key)
             {
@@ -136,33 +209,19 @@ impl<'a> Migrator<'a> {
                     }
                 }
             }
-            if batch.len() == MOVE_CONCURRENCY || at_end {
-                if !should_continue() {
-                    return EmptySlots::new();
-                }
-                let started = Instant::now();
-                let outcome = batch.iter().map(|migration| self.move_key(migration));
-                let outcome = join_all(outcome).await;
-                // Limit the duty cycle to 50%, to leave capacity for clients.
-                sleep(started.elapsed()).await;
-                for (migration, outcome) in batch.drain(..).zip(outcome) {
-                    stats.moved += u64::from(outcome == MoveOutcome::Moved);
-                    stats.remaining += u64::from(outcome == MoveOutcome::Remaining);
-                    if outcome != MoveOutcome::Absent {
-                        empty_slots.remove(&migration.location.slot);
-                    }
-                }
-            }
-            if at_end {
+            if batch.len() == MOVE_CONCURRENCY {
                 break;
             }
         }
-        let is_current = |slot: &Slot, epoch: &Epoch| {
-            let lease = set.leaseholder.lease(*slot);
-            lease.is_ok_and(|lease| lease.epoch == *epoch)
-        };
-        empty_slots.retain(|slot, epoch| union.is_complete() && is_current(slot, epoch));
-        empty_slots
+        let outcomes = join_all(batch.iter().map(|migration| self.move_key(migration))).await;
+        for (migration, outcome) in batch.iter().zip(outcomes) {
+            stats.moved += u64::from(outcome == MoveOutcome::Moved);
+            stats.remaining += u64::from(outcome == MoveOutcome::Remaining);
+            if outcome != MoveOutcome::Absent {
+                empty_slots.remove(&migration.location.slot);
+            }
+        }
+        has_more
     }
 
     /// Moves the queue entries of the slots that have no keys left in a set, and so get no further

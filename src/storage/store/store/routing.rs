@@ -72,6 +72,12 @@ impl Store {
         self.sets.iter().position(|known| known.global_id == set)
     }
 
+    /// Returns the set with a cluster-wide ID.
+    pub(crate) fn set_by_id(&self, id: usize) -> Result<&Arc<ErasureSet>, Error> {
+        let set = self.sets.iter().find(|set| set.global_id == id);
+        set.ok_or(Error::Unavailable(Cause::NoSuchSet))
+    }
+
     /// Returns the sets that may contain a key, in lookup order. The second is the target of a
     /// migration.
     pub(crate) fn candidate_sets(

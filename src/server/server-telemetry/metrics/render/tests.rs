@@ -90,6 +90,7 @@ fn test_snapshot() -> MetricsSnapshot {
         auth_delayed: 0,
         events: crate::metrics::EventSnapshot::default(),
         replication: Vec::new(),
+        jobs: Vec::new(),
         sites: Default::default(),
         lifecycle: store::LifecycleStats::default(),
         queue: Vec::new(),

@@ -133,6 +133,11 @@ impl Node {
             tasks.spawn(crate::queue::start(world, local, &store));
         }
         let maintenance = Maintenance::start(Arc::clone(&store), maintenance_config(world));
+        tasks.spawn(maintenance::run_migration(
+            Arc::clone(maintenance.runner()),
+            Arc::clone(&cluster_state),
+            Arc::clone(&store),
+        ));
         let services = self.services.get_or_init(|| {
             Arc::new(Services {
                 process: local,
@@ -293,14 +298,11 @@ pub(crate) fn assignment_of(drive: &MemoryDrive) -> PositionedDrive {
 }
 
 impl Services {
-    /// Migrates keys, admits this node's replacement drives, and activates them once rebuilt.
+    /// Admits this node's replacement drives, and activates them once rebuilt.
     /// Failed steps are retried.
     async fn manage_drives(self: Arc<Self>, world: Arc<World>) {
         loop {
             sleep(world.plan.poll_interval).await;
-            if self.store.migrator().is_migrating() {
-                let _ = maintenance::migrate_keys(&self.cluster_state, &self.store).await;
-            }
             for bay in world
                 .bays
                 .iter()

@@ -20,8 +20,30 @@ use crate::store::multipart::Multipart;
 
 /// How many records are read, or uploads aborted, concurrently.
 const CONCURRENCY: usize = 16;
-/// How many uploads are collected before they are aborted.
-const ABORT_BATCH_LEN: usize = 1_000;
+/// How many uploads are examined before the expired ones are aborted.
+const ABORT_PAGE_LEN: usize = 256;
+
+/// The result of aborting the expired uploads of one page.
+#[derive(Debug, Default)]
+pub struct AbortedPage {
+    /// The number of uploads that were examined.
+    pub scanned: u64,
+    /// The number that were aborted.
+    pub aborted: u64,
+    /// The failures, which did not stop the other aborts.
+    pub errors: Vec<Error>,
+    /// The opaque position of the next page, or `None` at the end.
+    pub next: Option<Vec<u8>>,
+}
+
+impl From<Error> for AbortedPage {
+    fn from(error: Error) -> Self {
+        Self {
+            errors: vec![error],
+            ..Self::default()
+        }
+    }
+}
 
 /// The parameters of an upload listing.
 #[derive(Debug, Clone)]
@@ -159,26 +181,32 @@ impl<'a> Multipart<'a> {
         Ok(None)
     }
 
-    /// Aborts the uploads created before `before` in all buckets, including deleted ones, and
-    /// returns their number. Uploads that a lifecycle rule covers are left to that rule.
+    /// Aborts the uploads created before `before` in one page of a set, which is one of
+    /// [`Expirer::assigned_sets`](crate::Expirer::assigned_sets). The first `position` is empty.
+    ///
+    /// The pages cover all buckets, including deleted ones. Uploads that a lifecycle rule covers
+    /// are left to that rule.
     ///
     /// # Errors
     ///
-    /// Fails if a scan or an abort fails. A failed abort does not stop the others.
-    pub fn expire(self, before: Timestamp, now: Timestamp) -> BoxFuture<'a, Result<u64, Error>> {
+    /// Fails if the set's buckets cannot be listed.
+    pub fn expire_page(
+        self,
+        set: usize,
+        position: &'a [u8],
+        before: Timestamp,
+        now: Timestamp,
+    ) -> BoxFuture<'a, Result<AbortedPage, Error>> {
         Box::pin(async move {
-            let (mut aborted, mut last_error) = (0, None);
-            for set in &self.store.pools.sets_in_use(&self.store.sets) {
-                let mut from = Some(0);
-                while let Some(bucket) = next_bucket(set, from).await? {
-                    match self.abort_uploads_before(set, bucket, before, now).await {
-                        Ok(count) => aborted += count,
-                        Err(error) => last_error = Some(error),
-                    }
-                    from = bucket.as_u64().checked_add(1);
-                }
-            }
-            last_error.map_or(Ok(aborted), Err)
+            let set = self.store.set_by_id(set)?;
+            let Some(bucket) = next_bucket(set, position).await? else {
+                return Ok(AbortedPage::default());
+            };
+            let page = self.abort_page(set, bucket, position, before, now).await;
+            let mut page = page.unwrap_or_else(AbortedPage::from);
+            let following = bucket.as_u64().checked_add(1);
+            page.next = page.next.or(following.map(|id| id.to_be_bytes().to_vec()));
+            Ok(page)
         })
     }
 
@@ -193,56 +221,64 @@ impl<'a> Multipart<'a> {
             let mut aborted = 0;
             for set in &self.store.pools.sets_in_use(&self.store.sets) {
                 let no_cutoff = Timestamp::from_millis(u64::MAX);
-                aborted += self
-                    .abort_uploads_before(set, bucket, no_cutoff, now)
-                    .await?;
+                let mut next = Some(Vec::new());
+                let mut last_error = None;
+                while let Some(position) = next {
+                    let mut page = self
+                        .abort_page(set, bucket, &position, no_cutoff, now)
+                        .await?;
+                    aborted += page.aborted;
+                    last_error = page.errors.pop().or(last_error);
+                    next = page.next;
+                }
+                last_error.map_or(Ok(()), Err)?;
             }
             Ok(aborted)
         })
     }
 
-    async fn abort_uploads_before(
+    /// Processes the bucket's uploads from the index key `position`.
+    async fn abort_page(
         self,
         set: &Arc<ErasureSet>,
         bucket: BucketId,
+        position: &[u8],
         before: Timestamp,
         now: Timestamp,
-    ) -> Result<u64, Error> {
+    ) -> Result<AbortedPage, Error> {
         let prefix = RecordKey::prefix(bucket, KeySpace::Uploads, "");
         let scan = Scan {
-            start: prefix.clone(),
+            start: position.max(&prefix).to_vec(),
             prefix,
             delimiter: None,
             selector: VersionSelector::Latest,
-            max_records: ABORT_BATCH_LEN,
+            max_records: ABORT_PAGE_LEN + 1,
         };
         let mut scan = SetScan::start(set, scan).await?;
-        let (mut aborted, mut last_error) = (0, None);
-        loop {
-            let mut expired = Vec::new();
-            while expired.len() < ABORT_BATCH_LEN
-                && let Some((upload_loc, header)) = self.next_upload(set, &mut scan).await?
-            {
-                let is_expired =
-                    header.modified < before && !set.has_abort_rule(&upload_loc, &header);
-                expired.extend(is_expired.then_some(upload_loc));
+        let mut page = AbortedPage::default();
+        let mut expired = Vec::new();
+        while let Some((upload_loc, header)) = self.next_upload(set, &mut scan).await? {
+            if page.scanned == ABORT_PAGE_LEN as u64 {
+                page.next = Some(upload_loc.upload.record_key.as_bytes().to_vec());
+                break;
             }
-            if expired.is_empty() {
-                return last_error.map_or(Ok(aborted), Err);
-            }
-            let aborts = stream::iter(expired)
-                .map(|upload_loc| async move { self.abort_upload_in(set, &upload_loc, now).await });
-            let mut aborts = aborts.buffer_unordered(CONCURRENCY);
-            while let Some(result) = aborts.next().await {
-                match result {
-                    Ok(()) => aborted += 1,
-                    // It was completed or aborted concurrently.
-                    Err(Error::NoSuchUpload) => {}
-                    // Continue with the other uploads.
-                    Err(error) => last_error = Some(error),
-                }
+            page.scanned += 1;
+            if header.modified < before && !set.has_abort_rule(&upload_loc, &header) {
+                expired.push(upload_loc);
             }
         }
+        let aborts = stream::iter(expired)
+            .map(|upload_loc| async move { self.abort_upload_in(set, &upload_loc, now).await });
+        let mut aborts = aborts.buffer_unordered(CONCURRENCY);
+        while let Some(result) = aborts.next().await {
+            match result {
+                Ok(()) => page.aborted += 1,
+                // It was completed or aborted concurrently.
+                Err(Error::NoSuchUpload) => {}
+                Err(error) => page.errors.push(error),
+            }
+        }
+        Ok(page)
     }
 }
 
@@ -311,11 +347,10 @@ async fn load_entry(scanned: ScannedEntry) -> Result<ListedUpload, Error> {
     Ok(ListedUpload::Upload(name, upload_loc.id, upload))
 }
 
-/// Returns the lowest bucket ID, starting at `from`, that has records in the set.
-async fn next_bucket(set: &Arc<ErasureSet>, from: Option<u64>) -> Result<Option<BucketId>, Error> {
-    let Some(from) = from else { return Ok(None) };
+/// Returns the lowest bucket ID, from the index key `from`, that has records in the set.
+async fn next_bucket(set: &Arc<ErasureSet>, from: &[u8]) -> Result<Option<BucketId>, Error> {
     let scan = Scan {
-        start: from.to_be_bytes().to_vec(),
+        start: from.to_vec(),
         prefix: Vec::new(),
         delimiter: None,
         selector: VersionSelector::Latest,

@@ -15,7 +15,7 @@ use crate::uploads::{abort, complete, create, part};
 const OLD_KEYS: u64 = 50;
 
 async fn scan_changes(store: &Store) -> ScanStats {
-    let mut scan = store.healer().scan_changes();
+    let mut scan = store.healer().scan_changes(None);
     while scan.step().await {}
     quiesce().await;
     scan.stats()

@@ -11,7 +11,6 @@ use store::{
     Error, EtagPattern, HealDepth, ListRequest, ListedVersion, Preconditions, PutParams, SlotPool,
     Store, StoreServices, UploadsRequest, Versioning, VersionsRequest,
 };
-use tokio::sync::Notify;
 use types::{RecordKind, VersionId};
 
 use crate::fixture::{
@@ -172,20 +171,13 @@ async fn check(store: &Store, model: &Model, label: &str) {
 /// Moves keys until nothing is left to move.
 async fn migrate_all(store: &Store, label: &str) {
     for _ in 0..5 {
-        if store
-            .migrator()
-            .run_pass(&|| true)
-            .await
-            .finished_slots
-            .len()
-            == 1024
-        {
+        if run_pass(store.migrator()).await.finished_slots.len() == 1024 {
             return;
         }
         quiesce().await;
         run_scan(store, HealDepth::Records).await;
     }
-    panic!("{label}: {:?}", store.migrator().run_pass(&|| true).await);
+    panic!("{label}: {:?}", run_pass(store.migrator()).await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,7 +192,7 @@ async fn migration_is_transparent_to_clients() {
     assert!(TwoPools::is_absent(&pools.new, "versions").await);
     assert!(TwoPools::is_absent(&pools.old, "fresh").await);
     check(&store, &model, "under way").await;
-    let first = store.migrator().run_pass(&|| true).await;
+    let first = run_pass(store.migrator()).await;
     assert_eq!((first.moved, first.remaining), (5, 0), "in one pass");
     check(&store, &model, "moved").await;
     migrate_all(&store, "all").await;
@@ -249,7 +241,7 @@ async fn migration_survives_target_drive_failure_while_copying_parts() {
         drives[2].inject_fault(Fault::Offline);
         drives[2].crash();
     };
-    let (stats, ()) = tokio::join!(store.migrator().run_pass(&|| true), fail_drive);
+    let (stats, ()) = tokio::join!(run_pass(store.migrator()), fail_drive);
     assert_eq!(stats.moved, 1);
     assert_eq!(find(&store, "k").await.unwrap().header.geometry.parity(), 2);
     assert_eq!(get(&store, "k").await, Ok(bytes));
@@ -266,15 +258,7 @@ async fn open_upload_keeps_key_in_source_pool() {
     let first = part(&before, "a", done, 1, &content(140 << 10, 1)).await;
     drop(before);
     let store = pools.store(2, &all_slots_in(1, Some(0)));
-    assert_eq!(
-        store
-            .migrator()
-            .run_pass(&|| true)
-            .await
-            .finished_slots
-            .len(),
-        1022
-    );
+    assert_eq!(run_pass(store.migrator()).await.finished_slots.len(), 1022);
     put(&store, "a", &content(200 << 10, 3)).await;
     assert!(
         TwoPools::is_absent(&pools.new, "a").await,
@@ -352,16 +336,13 @@ async fn upload_completed_behind_migration_scan_is_moved() {
     quiesce().await;
     drop(before);
     let store = pools.store(2, &all_slots_in(1, Some(0)));
-    let pass_started = Notify::new();
-    let should_continue = || {
-        pass_started.notify_one();
-        true
-    };
-    let client = async {
-        pass_started.notified().await;
-        complete(&store, "a", id, vec![only]).await.unwrap();
-    };
-    let (stats, ()) = tokio::join!(store.migrator().run_pass(&should_continue), client);
+    let mut pass = store.migrator().pass(None);
+    while pass.stats().visited == 0 {
+        pass.step().await;
+    }
+    complete(&store, "a", id, vec![only]).await.unwrap();
+    while pass.step().await {}
+    let stats = pass.stats();
     let has_ended = stats
         .finished_slots
         .iter()
@@ -385,14 +366,7 @@ async fn migration_does_not_finish_after_scan_with_gaps() {
     let header = headers(drive, "a").await[0];
     assert!(drive.corrupt_index_entry(&record_key("a"), header.created_seq, header.seq));
     let store = pools.store(2, &all_slots_in(1, Some(0)));
-    assert!(
-        store
-            .migrator()
-            .run_pass(&|| true)
-            .await
-            .finished_slots
-            .is_empty()
-    );
+    assert!(run_pass(store.migrator()).await.finished_slots.is_empty());
     migrate_all(&store, "healed").await;
 }
 
@@ -529,7 +503,7 @@ async fn check_reversal_keeps_object_deleted(commits: usize) {
     with_copy[0].inject_fault(Fault::Offline);
     let reversed = all_slots_in(1, Some(0));
     let mover = pools.crashing_store(3, &reversed, commits);
-    mover.migrator().run_pass(&|| true).await;
+    run_pass(mover.migrator()).await;
     drop(mover);
     with_copy[0].clear_fault(Fault::Offline);
     fail_other_drive(&pools.old, &with_copy);
@@ -590,7 +564,7 @@ fn purging_only_delete_marker_is_caught() {
 /// Migrates the only key in epoch 2, and crashes after `commits` single-drive commits.
 async fn interrupt_move(pools: &TwoPools, slot_pools: &[SlotPool], commits: usize) {
     let mover = pools.crashing_store(2, slot_pools, commits);
-    assert_eq!(mover.migrator().run_pass(&|| true).await.remaining, 1);
+    assert_eq!(run_pass(mover.migrator()).await.remaining, 1);
 }
 
 /// Returns the drives that have a record of this kind for the key `k`.
@@ -656,7 +630,7 @@ async fn run_interrupted_migration(
     let store = Store::new(deployment(), sets, StoreServices::fixture());
     store.set_slot_pools(&all_slots_in(1, Some(0)));
     grant(&store, 2);
-    let stats = store.migrator().run_pass(&|| true).await;
+    let stats = run_pass(store.migrator()).await;
     quiesce().await;
     let survived = write_budget.swap(0, Ordering::Relaxed) > 0;
     drop(store);
@@ -736,4 +710,41 @@ async fn version_in_target_is_sequenced_after_barrier_in_source() {
 fn independent_sequences_in_both_sets_is_caught() {
     quorum::disable_rule(ProtocolRule::SequencePastOtherSet);
     version_in_target_is_sequenced_after_barrier_in_source();
+}
+
+/// Makes one whole pass.
+pub(crate) async fn run_pass(migrator: store::Migrator<'_>) -> store::MigrationPassStats {
+    let mut pass = migrator.pass(None);
+    while pass.step().await {}
+    pass.stats().clone()
+}
+
+/// The position may be from before the slots started to move, or were leased to this process.
+#[tokio::test(start_paused = true)]
+async fn resumed_pass_finishes_no_slot() {
+    let pools = TwoPools::new();
+    put(&pools.store(1, &[]), "k", b"bytes").await;
+    quiesce().await;
+    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    let mut pass = store.migrator().pass(Some(&[0, 0, u8::MAX]));
+    while pass.step().await {}
+    assert_eq!(*pass.stats(), store::MigrationPassStats::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn slot_that_starts_moving_behind_the_pass_is_not_finished() {
+    let fixtures = [0, 0, 1].map(|pool| (Fixture::new(2, 2), pool));
+    let sets = fixtures.iter().map(|(set, pool)| set.set_config(*pool));
+    let store = Store::new(deployment(), sets.collect(), Arc::new(NoPeers));
+    grant(&store, 1);
+    let mut pass = store.migrator().pass(None);
+    pass.step().await;
+    store.set_slot_pools(&all_slots_in(1, Some(0)));
+    grant(&store, 2);
+    while pass.step().await {}
+    assert_eq!(
+        pass.stats().finished_slots,
+        [],
+        "the first set was not scanned"
+    );
 }

@@ -23,7 +23,7 @@ use crate::fixture::{
     put_params, quiesce, slot_of, try_put,
 };
 use crate::heal_scan::run_scan;
-use crate::migration::all_slots_in;
+use crate::migration::{all_slots_in, run_pass};
 use crate::network::RequestOutcome;
 use crate::nodes::{NAMES, Nodes};
 use crate::uploads::{complete, create, part};
@@ -581,8 +581,8 @@ async fn pool_is_emptied_while_the_target_is_down() {
     let store = open(2, 1, Some(0));
     put(&store, "k", b"333").await;
     delete(&store, "recreated").await.unwrap();
-    store.migrator().run_pass(&|| true).await;
-    let pass = store.migrator().run_pass(&|| true).await;
+    run_pass(store.migrator()).await;
+    let pass = run_pass(store.migrator()).await;
     assert_eq!(pass.finished_slots.len(), 1024);
     assert_eq!((stored(&old), stored(&new)), (vec![0; 4], vec![7; 3]));
     store.set_slot_pools(&all_slots_in(1, None));

@@ -13,6 +13,7 @@ use crate::fixture::{
 };
 use crate::heal_scan::run_scan;
 use crate::lease_change::HookedDrive;
+use crate::migration::run_pass;
 use crate::network::Network;
 
 /// Longer than a key takes to move.
@@ -62,7 +63,7 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
     };
     let migrate = async {
         sleep(DRIVE_DELAY / 4).await;
-        assert_eq!(mover.migrator().run_pass(&|| true).await.moved, 1);
+        assert_eq!(run_pass(mover.migrator()).await.moved, 1);
         let leaseholder = start_store(sets(), 3, 0, Some(1));
         for _ in 0..3 {
             quiesce().await;
@@ -92,7 +93,7 @@ async fn read_finds_key_moved_by_stale_leaseholder() {
     let reader = start_store(vec![slow, second.set_config(1)], 3, 0, Some(1));
     let migrate = async {
         sleep(DRIVE_DELAY / 4).await;
-        assert_eq!(mover.migrator().run_pass(&|| true).await.moved, 1);
+        assert_eq!(run_pass(mover.migrator()).await.moved, 1);
     };
     let (read, ()) = tokio::join!(get(&reader, "k"), migrate);
     assert_eq!(read.unwrap(), b"bytes");

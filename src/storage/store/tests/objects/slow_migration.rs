@@ -11,7 +11,7 @@ use crate::fixture::{
     Fixture, delete, deployment, grant, headers, put, quiesce, record_key, slot_of,
 };
 use crate::lease_change::HookedDrive;
-use crate::migration::all_slots_in;
+use crate::migration::{all_slots_in, run_pass};
 use crate::uploads::{abort, create};
 
 /// Longer than the move of a key waits for all drives.
@@ -24,7 +24,7 @@ async fn assert_finishes_in_one_pass(source: &Fixture) {
     let store = Store::new(deployment(), sets, StoreServices::fixture());
     store.set_slot_pools(&all_slots_in(1, Some(0)));
     grant(&store, 2);
-    let stats = store.migrator().run_pass(&|| true).await;
+    let stats = run_pass(store.migrator()).await;
     assert_eq!(stats.finished_slots.len(), usize::from(Slot::COUNT));
 }
 

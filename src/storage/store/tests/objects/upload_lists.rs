@@ -132,13 +132,9 @@ async fn expired_uploads_are_aborted_in_all_buckets() {
         .create(bucket(), &key("k"), &new)
         .await
         .unwrap();
-    assert_eq!(
-        store.multipart().expire(now(), later).await,
-        Ok(0),
-        "not yet"
-    );
-    assert_eq!(store.multipart().expire(later, later).await, Ok(31));
-    assert_eq!(store.multipart().expire(later, later).await, Ok(0));
+    assert_eq!(expire(&store, now(), later).await, Ok(0), "not yet");
+    assert_eq!(expire(&store, later, later).await, Ok(31));
+    assert_eq!(expire(&store, later, later).await, Ok(0));
     for (name, id) in &old {
         assert_eq!(upload(&store, name, *id).await, Err(Error::NoSuchUpload));
     }
@@ -210,4 +206,26 @@ async fn orphan_parts_are_removed_despite_corrupt_object_record() {
     }
     assert!(fixture.drives[2].files().is_empty());
     assert!(run_scan(&store, HealDepth::Records).await.is_healed());
+}
+
+/// Aborts the expired uploads of all pages, and returns their number.
+async fn expire(
+    store: &store::Store,
+    before: Timestamp,
+    now: Timestamp,
+) -> Result<u64, store::Error> {
+    let mut aborted = 0;
+    for set in store.expirer().assigned_sets() {
+        let mut next = Some(Vec::new());
+        while let Some(position) = next {
+            let page = store
+                .multipart()
+                .expire_page(set, &position, before, now)
+                .await?;
+            assert_eq!(page.errors, []);
+            aborted += page.aborted;
+            next = page.next;
+        }
+    }
+    Ok(aborted)
 }

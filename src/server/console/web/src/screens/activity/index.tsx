@@ -1,4 +1,5 @@
 import { type Tab, TabbedPage } from "../common/tabbed-page";
+import { BackgroundJobs } from "./background-jobs";
 import { Diagnostics } from "./diagnostics";
 import { Jobs } from "./jobs";
 import { Logs } from "./logs";
@@ -13,7 +14,8 @@ const TABS: Tab[] = [
   { id: "limits", label: "Rate limits", view: RateLimits, action: "admin:ServerInfo" },
   { id: "trace", label: "Trace", view: Trace, action: "admin:ServerTrace" },
   { id: "logs", label: "Logs", view: Logs, action: "admin:ConsoleLog" },
-  { id: "jobs", label: "Jobs", view: Jobs, action: "admin:ListBatchJobs" },
+  { id: "background", label: "Background jobs", view: BackgroundJobs, action: "admin:Heal" },
+  { id: "jobs", label: "Batch jobs", view: Jobs, action: "admin:ListBatchJobs" },
   { id: "diagnostics", label: "Diagnostics", view: Diagnostics, action: "admin:OBDInfo" },
 ];
 

@@ -1,0 +1,157 @@
+"""`admin jobs`, and that every job resumes after `kill -9`."""
+
+import json
+import re
+
+import pytest
+
+from harness import Server, wait_until
+from harness.admin_api import admin_request
+from harness.healing import run_census, wait_healed, wipe_drive
+from harness.jobs import ITEMS, JOB_SECONDS, Job, create_items
+from harness.key_rotation import finish_rewrap, json_request, restart, static_keys
+from harness.lifecycle import PAST, put_rules, rule, upload_keys
+from harness.healing import PUBLIC_METRICS
+from harness.pools import decommission, wait_for_migration
+from harness.replication import add_rule, site_client, wait_idle
+from harness.s3 import list_keys, versioned_bucket
+from harness.scrub import SCRUB_ENV
+
+
+def prepare(server, kind, bucket=None, **parameters):
+    """Returns the paused job, and a bucket with objects."""
+    bucket = bucket or server.bucket()
+    create_items(server.client().put_object, bucket, Body=b"data", **parameters)
+    job = Job(server, kind)
+    job.control("pause")
+    return job, bucket
+
+
+def crash_midway(job, repeated=0):
+    """Kills the server in the middle of a paused job. Returns the number of items that remained.
+
+    A job that counts versions repeats the last key, which may have had more.
+    """
+    done = job.pause_midway([job.server])["done"] - repeated
+    job.server.kill()
+    job.server.start()
+    job.resume_from(done)
+    return ITEMS - done
+
+
+def test_rebuild_resumes_and_verifies_all_keys_before_the_drive_counts():
+    with Server(variables=PUBLIC_METRICS) as server:
+        job, _ = prepare(server, "heal")
+        server.stop()
+        wipe_drive(server.drives[0])
+        server.start()
+        remaining = crash_midway(job)
+        wait_healed(server)
+        assert job.status()["items"] > ITEMS and job.status()["items"] % ITEMS == remaining
+        server.stop()
+        run_census(server)
+
+
+def test_scrub_resumes():
+    with Server(1) as server:
+        job, _ = prepare(server, "scrub")
+        restart(server, SCRUB_ENV)
+        remaining = crash_midway(job)
+        wait_until("the scrub ends", lambda: "scrub finished" in server.log.read_text(), JOB_SECONDS)
+        assert int(re.search(r"scrub finished.*?record_keys\W+(\d+)", server.log.read_text())[1]) == remaining
+
+
+def test_manual_heal_resumes_with_its_token():
+    with Server(1) as server:
+        job, bucket = prepare(server, "manual-heal")
+        token = admin_request(server, "POST", f"heal/{bucket}", b'{"recursive": true}')["clientToken"]
+        job.assert_finishes_after(crash_midway(job))
+        assert admin_request(server, "POST", f"heal/{bucket}", query=f"clientToken={token}")["summary"] == "finished"
+
+
+def test_lifecycle_scan_resumes():
+    with Server(1) as server:
+        job, bucket = prepare(server, "lifecycle", Tagging="keep=yes")
+        s3 = server.client()
+        for key in ("0000", f"{ITEMS - 1:04}"):
+            s3.put_object(Bucket=bucket, Key=key, Tagging="keep=no")
+        put_rules(s3, bucket, rule("old", {"Tag": {"Key": "keep", "Value": "no"}}, Expiration={"Date": PAST}))
+        job.assert_finishes_after(crash_midway(job))
+        assert len(list_keys(s3, bucket)) == ITEMS - 2
+
+
+def test_upload_expiry_resumes():
+    with Server(1) as server:
+        job, bucket = Job(server, "upload-expiry"), server.bucket()
+        create_items(server.client().create_multipart_upload, bucket)
+        job.control("pause")
+        restart(server, {"SARSEN_API_STALE_UPLOADS_EXPIRY": "1s"})
+        job.assert_finishes_after(crash_midway(job))
+        assert upload_keys(server.client(), bucket) == []
+
+
+def test_rewrap_resumes():
+    with Server(1, variables=static_keys("old")) as server:
+        job, _ = prepare(server, "rewrap", ServerSideEncryption="AES256")
+        restart(server, static_keys("new", "old"))
+        name = json_request(server, "POST", "admin/v3/kms/rewrap")["id"]
+        job.assert_finishes_after(crash_midway(job, repeated=1))
+        _, failed, in_use = finish_rewrap(server, name)
+        assert (failed, sum(in_use.values())) == (0, ITEMS)
+        assert finish_rewrap(server)[0] == 0, "no object was skipped"
+
+
+def test_replication_scan_resumes():
+    with Server(1) as server, Server(1) as target:
+        job, bucket = prepare(server, "replication-scan", versioned_bucket(server, server.client()))
+        replica = versioned_bucket(target, target.client())
+        add_rule(server, bucket, target, replica)
+        remaining = crash_midway(job)
+        wait_idle(server, bucket)
+        assert job.status()["items"] == remaining + 1, "the last key is examined again"
+        assert len(list_keys(target.client(), replica)) == ITEMS
+
+
+def test_decommission_resumes():
+    with Server(pools=(2, 2), variables=PUBLIC_METRICS) as server:
+        job, bucket = prepare(server, "rebalance")
+        decommission(server, "start", 0)
+        crash_midway(job)
+        wait_for_migration(server)
+        assert "empty" in decommission(server, "status").splitlines()[0]
+        assert len(list_keys(server.client(), bucket)) == ITEMS
+
+
+def test_commands_control_jobs(server):
+    client = site_client(server)
+
+    def scrub_row():
+        return re.search(r"(?m)^scrub +\S+ +(\w+) +(\S+)", client("admin", "jobs", "site")).groups()
+
+    for arguments, expected in [
+        ("pause site scrub", ("paused", "5%")),
+        ("speed site scrub 30%", ("paused", "30%")),
+        ("resume site scrub", ("idle", "30%")),
+        ("budget site 7", ("idle", "7%")),
+        ("budget site default", ("idle", "30%")),
+        ("speed site scrub default", ("idle", "5%")),
+    ]:
+        client("admin", "jobs", *arguments.split())
+        wait_until(f"the effect of {arguments}", lambda expected=expected: scrub_row() == expected)
+    assert client.records("admin", "jobs", "ls", "site")[0]["budgetPercent"] == 100
+    client.assert_fails("heal-queue, manual-heal", "admin", "jobs", "pause", "site", "srcub")
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"action": "pause", "job": "heal-queue"},
+        {"action": "pause", "job": "unknown"},
+        {"action": "speed", "job": "heal", "percent": 0},
+        {"action": "speed", "job": "heal", "percent": 101},
+        {"action": "budget", "percent": 0},
+        {"action": "budget", "precent": 10},
+    ],
+)
+def test_invalid_control_is_rejected(server, change):
+    admin_request(server, "POST", "jobs", json.dumps(change).encode(), code=400)

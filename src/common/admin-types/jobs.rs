@@ -1,0 +1,303 @@
+//! Documents of `admin jobs`: the status of background jobs, and the operator's controls.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+/// The budget that lets a node run one step at a time, on average.
+const DEFAULT_BUDGET_PERCENT: u32 = 100;
+/// The budget that lets all jobs run continuously.
+const BUDGET_PERCENT_MAX: u32 = 100 * JobKind::ALL.len() as u32;
+
+/// A type of background work. Controls apply to all jobs of a kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum JobKind {
+    /// The heal scan, which also rebuilds drives.
+    Heal,
+    /// Repairs the keys that reads and writes found damaged.
+    HealQueue,
+    /// Started with `admin heal`.
+    ManualHeal,
+    /// Verifies every shard.
+    Scrub,
+    /// Applies lifecycle rules.
+    Lifecycle,
+    /// Aborts abandoned multipart uploads.
+    UploadExpiry,
+    /// Re-encrypts data keys after a key rotation.
+    Rewrap,
+    /// Finds the versions that a replication target lacks.
+    ReplicationScan,
+    /// Moves objects between pools, also for a decommission.
+    Rebalance,
+}
+
+impl JobKind {
+    /// All kinds, in the order of their declaration.
+    pub const ALL: [Self; 9] = [
+        Self::Heal,
+        Self::HealQueue,
+        Self::ManualHeal,
+        Self::Scrub,
+        Self::Lifecycle,
+        Self::UploadExpiry,
+        Self::Rewrap,
+        Self::ReplicationScan,
+        Self::Rebalance,
+    ];
+
+    /// Returns the name in documents, commands, logs and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Heal => "heal",
+            Self::HealQueue => "heal-queue",
+            Self::ManualHeal => "manual-heal",
+            Self::Scrub => "scrub",
+            Self::Lifecycle => "lifecycle",
+            Self::UploadExpiry => "upload-expiry",
+            Self::Rewrap => "rewrap",
+            Self::ReplicationScan => "replication-scan",
+            Self::Rebalance => "rebalance",
+        }
+    }
+}
+
+impl fmt::Display for JobKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl FromStr for JobKind {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        let kind = Self::ALL.into_iter().find(|kind| kind.name() == name);
+        kind.ok_or_else(|| format!("expected one of {}", Self::ALL.map(Self::name).join(", ")))
+    }
+}
+
+/// What operators have set for the whole cluster. Stored in the cluster state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobControls {
+    /// See [`Self::budget_percent`].
+    pub budget: Option<u32>,
+    /// The kinds that take no steps.
+    pub paused: BTreeSet<JobKind>,
+    /// The percentage of time that a kind may work, in place of its default.
+    pub speeds: BTreeMap<JobKind, u32>,
+}
+
+impl JobControls {
+    /// Returns the limit for the sum of the speeds of a node's working jobs.
+    pub fn budget_percent(&self) -> u32 {
+        self.budget.unwrap_or(DEFAULT_BUDGET_PERCENT)
+    }
+
+    /// Applies a change that passed [`ControlChange::validate`].
+    pub fn apply(&mut self, change: ControlChange) {
+        match change {
+            ControlChange::Pause { job } => {
+                self.paused.insert(job);
+            }
+            ControlChange::Resume { job } => {
+                self.paused.remove(&job);
+            }
+            ControlChange::Speed { job, percent } => {
+                match percent {
+                    Some(percent) => self.speeds.insert(job, percent),
+                    None => self.speeds.remove(&job),
+                };
+            }
+            ControlChange::Budget { percent } => self.budget = percent,
+        }
+    }
+}
+
+/// The body of `POST jobs`. Stored in the Raft log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
+pub enum ControlChange {
+    /// Stops jobs after their current step.
+    Pause {
+        /// The affected jobs.
+        job: JobKind,
+    },
+    /// Ends a pause.
+    Resume {
+        /// The affected jobs.
+        job: JobKind,
+    },
+    /// Sets an entry of [`JobControls::speeds`].
+    Speed {
+        /// The affected jobs.
+        job: JobKind,
+        /// From 1 to 100, or `None` for the default.
+        percent: Option<u32>,
+    },
+    /// Sets [`JobControls::budget`].
+    Budget {
+        /// From 1 to 900, or `None` for the default.
+        percent: Option<u32>,
+    },
+}
+
+impl ControlChange {
+    /// Checks that the change is allowed.
+    ///
+    /// # Errors
+    ///
+    /// Returns a message for the operator.
+    pub fn validate(self) -> Result<(), String> {
+        let check_range = |name, percent: Option<u32>, max| {
+            if percent.is_some_and(|percent| !(1..=max).contains(&percent)) {
+                return Err(format!("The {name} must be from 1 to {max} percent."));
+            }
+            Ok(())
+        };
+        match self {
+            Self::Pause {
+                job: JobKind::HealQueue,
+            } => Err(
+                "heal-queue cannot be paused, because it completes recent writes that missed a \
+                 drive. Lower its speed instead."
+                    .to_owned(),
+            ),
+            Self::Pause { .. } | Self::Resume { .. } => Ok(()),
+            Self::Speed { percent, .. } => check_range("speed", percent, 100),
+            Self::Budget { percent } => check_range("budget", percent, BUDGET_PERCENT_MAX),
+        }
+    }
+}
+
+/// The response to `GET jobs`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct JobList {
+    /// The operators' settings.
+    pub controls: JobControls,
+    /// The budget in effect.
+    pub budget_percent: u32,
+    /// The jobs of each node, by its address.
+    pub nodes: BTreeMap<String, Vec<KindStatus>>,
+    /// The nodes that did not respond, with the reason.
+    pub unreachable: BTreeMap<String, String>,
+}
+
+/// The jobs of one kind on one node.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct KindStatus {
+    /// The kind.
+    pub kind: JobKind,
+    /// The percentage of time that these jobs may work now, after applying the budget.
+    pub speed_percent: f64,
+    /// Totals since the process started.
+    pub counters: JobCounters,
+    /// The jobs, failing ones first. Without any, the last one that ended, or an idle entry.
+    pub jobs: Vec<JobStatus>,
+    /// The number of further jobs, which are not listed.
+    pub omitted: usize,
+}
+
+/// The work that the jobs of one kind have done on one node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct JobCounters {
+    /// The keys, versions or uploads that were visited.
+    pub items: u64,
+    /// Failed steps and items.
+    pub errors: u64,
+    /// The time spent in steps.
+    pub busy_seconds: f64,
+}
+
+/// The status of one job.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct JobStatus {
+    /// What distinguishes the job from others of its kind, such as a bucket. May be empty.
+    pub target: String,
+    /// What the job is doing.
+    pub state: JobState,
+    /// Whether it has unfinished work, even if it is paused.
+    pub has_work: bool,
+    /// What a waiting job needs, as a noun phrase.
+    pub waiting_for: Option<String>,
+    /// The items visited in the current or last pass, including those before a restart.
+    pub done: u64,
+    /// The estimated number of items in the current pass.
+    pub total: Option<u64>,
+    /// Items per second, over the last minute at most.
+    pub rate: f64,
+    /// The estimated time until the pass ends.
+    pub eta_seconds: Option<u64>,
+    /// The latest error since the process started.
+    pub last_error: Option<JobFailure>,
+}
+
+/// What a job is doing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum JobState {
+    /// Its last step failed.
+    Retrying,
+    /// It is in a pass.
+    Running,
+    /// It has work, but needs something else first.
+    Waiting,
+    /// An operator paused it.
+    Paused,
+    /// It has no work.
+    #[default]
+    Idle,
+}
+
+impl JobState {
+    /// All states.
+    pub const ALL: [Self; 5] = [
+        Self::Retrying,
+        Self::Running,
+        Self::Waiting,
+        Self::Paused,
+        Self::Idle,
+    ];
+
+    /// Returns the name in documents and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Retrying => "retrying",
+            Self::Running => "running",
+            Self::Waiting => "waiting",
+            Self::Paused => "paused",
+            Self::Idle => "idle",
+        }
+    }
+}
+
+/// An error of a job.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct JobFailure {
+    /// The error message.
+    pub message: String,
+    /// The time since it occurred.
+    pub age_seconds: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kinds_have_one_name_and_their_index() {
+        for (index, kind) in JobKind::ALL.into_iter().enumerate() {
+            assert_eq!(kind as usize, index);
+            assert_eq!(serde_json::json!(kind), kind.name());
+            assert_eq!(kind.name().parse(), Ok(kind));
+        }
+    }
+}

@@ -1,0 +1,152 @@
+import { Gauge, Pause, Play } from "lucide-preact";
+import { admin } from "../../api/client";
+import { ALIAS, command, formatCount, formatDuration, visible } from "../../format";
+import { may } from "../../session";
+import { Async, Button, FormDialog, IconButton, Notice, Status, Table, TextField, confirmAction, openDialog, runAction, useQuery } from "../../ui";
+import { useFields } from "../common/fields";
+import { Intro, capitalize } from "../common/layout";
+
+const REFRESH_MS = 2000;
+const TONES = { retrying: "danger", running: "ok", waiting: "info", paused: "warning", idle: "neutral" } as const;
+/** What stops while a job is paused. A job without an entry cannot be paused. */
+const PAUSE_EFFECTS: Record<string, string> = {
+  heal: "Drives are not rebuilt or caught up, so further failures can lose data. Rolling updates wait.",
+  "manual-heal": "Heals that administrators start wait.",
+  scrub: "Corrupt shards are found only when they are read.",
+  lifecycle: "Lifecycle rules expire nothing.",
+  "upload-expiry": "Abandoned multipart uploads keep using space.",
+  rewrap: "Objects keep their old master keys.",
+  "replication-scan": "Existing and failed versions are not replicated. New writes are.",
+  rebalance: "Rebalances and decommissions do not finish.",
+};
+
+interface Job {
+  target: string;
+  state: keyof typeof TONES;
+  hasWork: boolean;
+  waitingFor: string | null;
+  done: number;
+  total: number | null;
+  rate: number;
+  etaSeconds: number | null;
+  lastError: { message: string; ageSeconds: number } | null;
+}
+
+interface JobList {
+  controls: { budget: number | null; speeds: Record<string, number> };
+  budgetPercent: number;
+  nodes: Record<string, { kind: string; speedPercent: number; jobs: Job[]; omitted: number }[]>;
+  unreachable: Record<string, string>;
+}
+
+type Row = ReturnType<typeof toRows>[number];
+
+/** Lists the jobs by kind. A kind without work or errors on any node gets a single row. */
+function toRows(list: JobList) {
+  const all = Object.entries(list.nodes).flatMap(([node, groups]) =>
+    groups.flatMap(({ jobs, omitted, ...group }) =>
+      jobs.map((job, index) => ({ ...job, ...group, node, key: `${group.kind}/${node}/${index}`, omitted: index === jobs.length - 1 ? omitted : 0 })),
+    ),
+  );
+  return [...new Set(all.map((row) => row.kind))].flatMap((kind) => {
+    const rows = all.filter((row) => row.kind === kind);
+    const notable = rows.filter((row) => row.hasWork || row.lastError);
+    return notable.length ? notable : rows.slice(0, 1).map((row) => ({ ...row, node: "–", target: "" }));
+  });
+}
+
+function formatProgress({ hasWork, done, total }: Job): string {
+  if (!hasWork) return "–";
+  return total ? `${formatCount(done)} of about ${formatCount(total)}` : formatCount(done);
+}
+
+export function BackgroundJobs() {
+  const query = useQuery((signal) => admin<JobList>("GET", "jobs", { signal }), [], { refreshMs: REFRESH_MS });
+  const mayChange = may("admin:ConfigUpdate");
+  return (
+    <Async query={query}>
+      {(list) => (
+        <>
+          <Intro text={`A job's speed is the share of time that it may work. On each node, the speeds of working jobs add up to at most ${list.budgetPercent}%.`}>
+            {mayChange && <Button icon={Gauge} onClick={() => openDialog(<PercentDialog current={list.controls.budget} />)}>Change budget</Button>}
+          </Intro>
+          {Object.entries(list.unreachable).map(([node, reason]) => (
+            <Notice key={node} tone="warning" title={`The jobs of ${node} are unknown`}>{reason}</Notice>
+          ))}
+          <Table
+            label="Background jobs"
+            rows={toRows(list)}
+            rowKey={(row) => row.key}
+            columns={[
+              { header: "Job", cell: (row) => <Description row={row} /> },
+              { header: "Node", optional: true, cell: (row) => row.node },
+              { header: "State", cell: (row) => <Status tone={TONES[row.state]}>{capitalize(row.state)}</Status> },
+              { header: "Speed", align: "right", optional: true, cell: (row) => `${Math.round(row.speedPercent)}%` },
+              { header: "Progress", align: "right", cell: formatProgress },
+              { header: "Items/s", align: "right", optional: true, cell: (row) => (row.state === "running" ? row.rate.toFixed(1) : "–") },
+              { header: "Time left", align: "right", optional: true, cell: (row) => (row.etaSeconds === null ? "–" : formatDuration(row.etaSeconds)) },
+              { header: "", cell: (row) => mayChange && <Controls row={row} speed={list.controls.speeds[row.kind]} /> },
+            ]}
+          />
+        </>
+      )}
+    </Async>
+  );
+}
+
+function Description({ row: { kind, target, waitingFor, lastError, omitted } }: { row: Row }) {
+  const notes = [
+    target,
+    waitingFor && `Waiting for ${waitingFor}`,
+    lastError && `Last error, ${formatDuration(lastError.ageSeconds)} ago: ${lastError.message}`,
+    omitted > 0 && `${formatCount(omitted)} more jobs are not listed`,
+  ];
+  return (
+    <>
+      {kind}
+      {notes.map((note) => note && <div key={note} class="muted">{visible(note)}</div>)}
+    </>
+  );
+}
+
+function Controls({ row: { kind: job, state }, speed }: { row: Row; speed?: number }) {
+  const send = (action: string) => admin("POST", "jobs", { json: { action, job } });
+  const effect = PAUSE_EFFECTS[job];
+  const pause = () =>
+    confirmAction({
+      title: `Pause ${job} on all nodes?`,
+      message: `${effect} The job stays paused until you resume it.`,
+      submitLabel: "Pause job",
+      success: "Job paused",
+      command: command("admin", "jobs", "pause", ALIAS, job),
+      onSubmit: () => send("pause"),
+    });
+  return (
+    <>
+      {state === "paused" ? (
+        <IconButton icon={Play} label={`Resume ${job}`} onClick={() => runAction(() => send("resume"), "Job resumed")} />
+      ) : (
+        effect && <IconButton icon={Pause} label={`Pause ${job}`} onClick={pause} />
+      )}
+      <IconButton icon={Gauge} label={`Change the speed of ${job}`} onClick={() => openDialog(<PercentDialog job={job} current={speed} />)} />
+    </>
+  );
+}
+
+/** Edits the speed of `job`, or else the budget. */
+function PercentDialog({ job, current }: { job?: string; current?: number | null }) {
+  const [fields, bind] = useFields({ percent: String(current ?? "") });
+  const action = job ? "speed" : "budget";
+  const percent = Number(fields.percent) || null;
+  return (
+    <FormDialog
+      title={job ? `Speed of ${job}` : "Budget of each node"}
+      submitLabel={`Save ${action}`}
+      success={`${capitalize(action)} saved`}
+      command={command("admin", "jobs", action, ALIAS, job, String(percent ?? "default"))}
+      onSubmit={() => admin("POST", "jobs", { json: { action, job, percent } })}
+    >
+      <TextField label="Percent of the time" type="number" min={1} max={job ? 100 : 900} placeholder="Default" {...bind("percent")} />
+    </FormDialog>
+  );
+}

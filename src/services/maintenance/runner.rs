@@ -1,0 +1,256 @@
+//! The runner of all background jobs (decision 0083).
+//!
+//! A [`Job`] decides when it has work, and does it in bounded steps. The runner throttles, pauses
+//! and retries the steps, schedules checkpoints, and reports progress.
+//!
+//! Jobs of one kind take turns. Different kinds share the budget but no lock, so a step that waits
+//! for a key server cannot hold up a rebuild.
+
+mod budget;
+pub(crate) mod checkpoint;
+mod progress;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_types::jobs::{JobCounters, JobKind, KindStatus};
+use parking_lot::Mutex;
+use support::Backoff;
+use tokio::time::{Instant, sleep, timeout};
+
+pub use self::progress::{Extent, Progress};
+use crate::config::MaintenanceConfigWatch;
+use crate::environment::ClusterEnvironment;
+
+/// How often a paused or throttled job checks the controls.
+const CONTROL_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(8);
+/// How long a job waits for its checkpoint before it continues without.
+const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most jobs of one kind in a report. There can be one per bucket.
+const REPORTED_JOBS_MAX: usize = 100;
+
+/// The error of a job. The runner reports it and retries.
+pub type JobError = Box<dyn std::error::Error + Send + Sync>;
+
+/// What follows a successful step.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Step {
+    /// The pass has more work.
+    Continue,
+    /// The pass is complete, and the job waits for its next one.
+    PassFinished,
+    /// The job has ended.
+    Exit,
+}
+
+/// Background work that proceeds in bounded steps. It may be cancelled at any await point.
+pub trait Job: Send {
+    /// Waits until a step can be taken. This time is not charged to the budget.
+    ///
+    /// It is called at least once before each step. The step may then have to wait for its turn.
+    fn wait_for_work(
+        &mut self,
+        progress: &Progress,
+    ) -> impl Future<Output = Result<(), JobError>> + Send;
+
+    /// Processes a bounded number of items. After an error, the next step must continue without
+    /// skipping any.
+    fn step(&mut self, progress: &Progress) -> impl Future<Output = Result<Step, JobError>> + Send;
+
+    /// Stores the position from which the job continues after a crash.
+    fn checkpoint(
+        &mut self,
+        progress: &Progress,
+    ) -> impl Future<Output = Result<(), JobError>> + Send;
+}
+
+/// Runs the background jobs of one node.
+pub struct JobRunner {
+    pub(crate) config: MaintenanceConfigWatch,
+    pub(crate) environment: Arc<dyn ClusterEnvironment>,
+    groups: [JobGroup; JobKind::ALL.len()],
+}
+
+/// The jobs of one kind.
+#[derive(Default)]
+struct JobGroup {
+    /// Held during a step. Waiters are served in order.
+    turn: tokio::sync::Mutex<()>,
+    /// When the last step ended, and how long it took.
+    last_step: Mutex<Option<(Instant, Duration)>>,
+    /// Each job holds a clone during its step and the delay after it.
+    working: Arc<()>,
+    counters: Arc<Mutex<JobCounters>>,
+    jobs: Mutex<Vec<Arc<Progress>>>,
+    last_ended: Mutex<Arc<Progress>>,
+}
+
+/// Removes a job from its group when it ends or is cancelled.
+struct Registration<'a> {
+    group: &'a JobGroup,
+    progress: &'a Arc<Progress>,
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.progress.finish_pass();
+        *self.group.last_ended.lock() = Arc::clone(self.progress);
+        self.group
+            .jobs
+            .lock()
+            .retain(|job| !Arc::ptr_eq(job, self.progress));
+    }
+}
+
+impl JobRunner {
+    /// Creates a runner without jobs.
+    pub fn new(
+        config: MaintenanceConfigWatch,
+        environment: Arc<dyn ClusterEnvironment>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            config,
+            environment,
+            groups: Default::default(),
+        })
+    }
+
+    fn group(&self, kind: JobKind) -> &JobGroup {
+        &self.groups[kind as usize]
+    }
+
+    /// Runs `job` until it exits. `target` distinguishes it from other jobs of its kind.
+    pub async fn run(&self, kind: JobKind, target: &str, mut job: impl Job) {
+        let group = self.group(kind);
+        let progress = &Arc::new(Progress::new(target, &group.counters));
+        group.jobs.lock().push(Arc::clone(progress));
+        let _registration = Registration { group, progress };
+        let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
+        loop {
+            match self.take_turn(kind, &mut job, progress).await {
+                Ok(Step::Exit) => return,
+                Ok(Step::Continue | Step::PassFinished) => backoff.reset(),
+                Err(error) => {
+                    if progress.record_step_error(&error) {
+                        tracing::warn!(job = %kind, target, %error, "background job interrupted; retrying");
+                    }
+                    sleep(backoff.next_delay()).await;
+                }
+            }
+        }
+    }
+
+    /// Takes one step, or waits for the end of a pause.
+    async fn take_turn(
+        &self,
+        kind: JobKind,
+        job: &mut impl Job,
+        progress: &Progress,
+    ) -> Result<Step, JobError> {
+        job.wait_for_work(progress).await?;
+        progress.start_pass();
+        let group = self.group(kind);
+        let working = Arc::clone(&group.working);
+        let turn = group.turn.lock().await;
+        // The last step may have been that of another job.
+        self.throttle(kind).await;
+        if self.is_paused(kind) {
+            drop((turn, working));
+            save_checkpoint(job, progress).await;
+            tracing::warn!(job = %kind, "background job has work, but is paused; see `admin jobs`");
+            while self.is_paused(kind) {
+                sleep(CONTROL_POLL_INTERVAL).await;
+            }
+            progress.reset_rate();
+            return Ok(Step::Continue);
+        }
+
+        let started = Instant::now();
+        let result = job.step(progress).await;
+        *group.last_step.lock() = Some((Instant::now(), started.elapsed()));
+        progress.record_step(started.elapsed(), result.is_ok());
+        drop(turn);
+
+        let has_finished = matches!(result, Ok(Step::PassFinished | Step::Exit));
+        if has_finished || progress.take_checkpoint_due() {
+            save_checkpoint(job, progress).await;
+        }
+        if has_finished {
+            progress.finish_pass();
+        } else {
+            // Before `wait_for_work`, so that the conditions that it checks are recent.
+            self.throttle(kind).await;
+        }
+        tokio::task::yield_now().await;
+        result
+    }
+
+    /// Sleeps until the last step of `kind` is within its share of the time, or `kind` is paused.
+    async fn throttle(&self, kind: JobKind) {
+        let Some((ended, duration)) = *self.group(kind).last_step.lock() else {
+            return;
+        };
+        while !self.is_paused(kind) {
+            let delay = budget::delay_after(duration, self.speed_percent(kind));
+            let remaining = delay.saturating_sub(ended.elapsed());
+            if remaining.is_zero() {
+                return;
+            }
+            sleep(remaining.min(CONTROL_POLL_INTERVAL)).await;
+        }
+    }
+
+    fn is_paused(&self, kind: JobKind) -> bool {
+        self.environment.job_controls().paused.contains(&kind)
+    }
+
+    fn speed_percent(&self, kind: JobKind) -> f64 {
+        let budget = budget::Budget {
+            controls: self.environment.job_controls(),
+            scrub_percent: self.config.current().scrub_duty_percent,
+            has_clients: self.environment.has_active_clients(),
+        };
+        budget.speed_percent(kind, |other| {
+            Arc::strong_count(&self.group(other).working) > 1
+        })
+    }
+
+    /// Returns the status of all kinds of jobs. `estimate` counts the items in an extent.
+    pub fn report(&self, estimate: &dyn Fn(&Extent) -> Option<u64>) -> Vec<KindStatus> {
+        let describe = |kind| {
+            let group = self.group(kind);
+            let is_paused = self.is_paused(kind);
+            let mut jobs = group.jobs.lock().clone();
+            if jobs.is_empty() {
+                jobs.push(Arc::clone(&group.last_ended.lock()));
+            }
+            let mut jobs: Vec<_> = jobs
+                .iter()
+                .map(|job| job.status(is_paused, estimate))
+                .collect();
+            jobs.sort_by_key(|job| job.state);
+            let omitted = jobs.len().saturating_sub(REPORTED_JOBS_MAX);
+            jobs.truncate(REPORTED_JOBS_MAX);
+            KindStatus {
+                kind,
+                speed_percent: self.speed_percent(kind),
+                counters: *group.counters.lock(),
+                jobs,
+                omitted,
+            }
+        };
+        JobKind::ALL.map(describe).into()
+    }
+}
+
+/// A failure does not stop the job: it only repeats more work after a crash.
+async fn save_checkpoint(job: &mut impl Job, progress: &Progress) {
+    let saved = timeout(CHECKPOINT_TIMEOUT, job.checkpoint(progress)).await;
+    if let Err(error) = saved.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        progress.record_errors(1, format!("failed to save the checkpoint: {error}"));
+    }
+}

@@ -1,0 +1,121 @@
+//! Stores the positions of jobs as JSON.
+//!
+//! A checkpoint may be lost, unreadable or outdated. The job then starts with the default value or
+//! repeats work.
+
+use admin_types::jobs::JobKind;
+use cluster_state::{ClusterState, Command, JobsChange};
+use futures_util::future::BoxFuture;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use store::Store;
+
+use crate::runner::{JobError, Progress};
+
+/// How far a pass over the drives' indexes has come. The default means that none is unfinished.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct IndexPosition {
+    pub(crate) position: Option<Vec<u8>>,
+    pub(crate) done: u64,
+}
+
+impl IndexPosition {
+    /// `position` is `None` between passes.
+    pub(crate) fn new(position: Option<Vec<u8>>, progress: &Progress) -> Self {
+        match progress.done() {
+            done @ 1.. if position.is_some() => Self { position, done },
+            _ => Self::default(),
+        }
+    }
+}
+
+/// A checkpoint on this node's drives, for work that stays on the node. It needs no Raft quorum.
+pub struct LocalCheckpoint<T> {
+    key: &'static str,
+    value: T,
+}
+
+impl<T: Default + PartialEq + Serialize + DeserializeOwned + Send> LocalCheckpoint<T> {
+    /// Reads the checkpoint with this metadata key, which must not be a prefix of another.
+    pub fn load<'a>(store: &'a Store, key: &'static str) -> BoxFuture<'a, Self> {
+        Box::pin(async move {
+            let stored = store.load_checkpoint(key).await;
+            let value = stored.and_then(|json| serde_json::from_slice(&json).ok());
+            Self {
+                key,
+                value: value.unwrap_or_default(),
+            }
+        })
+    }
+
+    /// Returns the value that was last loaded or saved.
+    pub fn get(&self) -> &T {
+        &self.value
+    }
+
+    /// Writes `value`, unless it is unchanged.
+    pub fn save<'a>(
+        &'a mut self,
+        store: &'a Store,
+        value: T,
+    ) -> BoxFuture<'a, Result<(), JobError>> {
+        Box::pin(async move {
+            if value != self.value {
+                let json = serde_json::to_vec(&value)?;
+                self.value = value;
+                store.save_checkpoint(self.key, json).await;
+            }
+            Ok(())
+        })
+    }
+}
+
+/// A checkpoint in the cluster state, for work on an erasure set that any node can take over.
+pub(crate) struct SetCheckpoint<'a> {
+    cluster_state: &'a ClusterState,
+    name: String,
+}
+
+impl<'a> SetCheckpoint<'a> {
+    /// `set` is one of [`store::Expirer::assigned_sets`].
+    pub(crate) fn new(cluster_state: &'a ClusterState, kind: JobKind, set: usize) -> Self {
+        Self {
+            cluster_state,
+            name: format!("{kind}/{set}"),
+        }
+    }
+
+    pub(crate) fn load<T: Default + DeserializeOwned>(&self) -> T {
+        let value = self
+            .stored()
+            .and_then(|json| serde_json::from_str(&json).ok());
+        value.unwrap_or_default()
+    }
+
+    /// Replaces the value, unless it is unchanged. The default value is not stored.
+    pub(crate) async fn save<T: Default + PartialEq + Serialize>(
+        self,
+        value: &T,
+    ) -> Result<(), JobError> {
+        let value = (*value != T::default())
+            .then(|| serde_json::to_string(value))
+            .transpose()?;
+        if value != self.stored() {
+            let change = JobsChange::Checkpoint {
+                name: self.name,
+                value,
+            };
+            self.cluster_state.propose(Command::Jobs(change)).await?;
+        }
+        Ok(())
+    }
+
+    fn stored(&self) -> Option<String> {
+        self.cluster_state
+            .view()
+            .jobs
+            .checkpoints
+            .get(&self.name)
+            .cloned()
+    }
+}

@@ -1,0 +1,223 @@
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use admin_types::jobs::{ControlChange, JobControls, JobState};
+use tokio::task::JoinHandle;
+
+use super::*;
+use crate::MaintenanceConfig;
+
+#[derive(Default)]
+struct FakeEnvironment {
+    controls: Mutex<JobControls>,
+    is_idle: AtomicBool,
+}
+
+impl ClusterEnvironment for FakeEnvironment {
+    fn has_active_clients(&self) -> bool {
+        !self.is_idle.load(Ordering::Relaxed)
+    }
+
+    fn job_controls(&self) -> JobControls {
+        self.controls.lock().clone()
+    }
+}
+
+/// Visits one item per step, and fails every checkpoint after recording it.
+#[derive(Clone)]
+struct FakeJob {
+    step_time: Duration,
+    failures_left: u32,
+    checkpoints: Arc<Mutex<Vec<u64>>>,
+}
+
+impl Default for FakeJob {
+    fn default() -> Self {
+        Self {
+            step_time: Duration::from_millis(100),
+            failures_left: 0,
+            checkpoints: Arc::default(),
+        }
+    }
+}
+
+impl Job for FakeJob {
+    async fn wait_for_work(&mut self, _: &Progress) -> Result<(), JobError> {
+        Ok(())
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
+        sleep(self.step_time).await;
+        if self.failures_left > 0 {
+            self.failures_left -= 1;
+            return Err("no quorum".into());
+        }
+        progress.advance(1);
+        Ok(Step::Continue)
+    }
+
+    async fn checkpoint(&mut self, progress: &Progress) -> Result<(), JobError> {
+        self.checkpoints.lock().push(progress.done());
+        Err("drives are full".into())
+    }
+}
+
+struct Fixture {
+    environment: Arc<FakeEnvironment>,
+    runner: Arc<JobRunner>,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let environment = Arc::<FakeEnvironment>::default();
+        let runner = JobRunner::new(MaintenanceConfig::default().into(), environment.clone());
+        Self {
+            environment,
+            runner,
+        }
+    }
+
+    fn spawn(&self, kind: JobKind, job: FakeJob) -> JoinHandle<()> {
+        let runner = Arc::clone(&self.runner);
+        tokio::spawn(async move { runner.run(kind, "", job).await })
+    }
+
+    fn control(&self, change: ControlChange) {
+        self.environment.controls.lock().apply(change);
+    }
+
+    fn status(&self, kind: JobKind) -> KindStatus {
+        self.runner
+            .report(&|_| Some(1_000))
+            .swap_remove(kind as usize)
+    }
+
+    /// Returns the seconds that each kind works in the next 100.
+    async fn measure<const N: usize>(&self, kinds: [JobKind; N]) -> [u32; N] {
+        let busy = || kinds.map(|kind| self.status(kind).counters.busy_seconds);
+        let before = busy();
+        sleep(Duration::from_secs(100)).await;
+        std::array::from_fn(|index| (busy()[index] - before[index]).round() as u32)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn heal_yields_to_clients_unless_its_speed_is_set() {
+    let fixture = Fixture::new();
+    let job = JobKind::Heal;
+    fixture.spawn(job, FakeJob::default());
+    assert_eq!(fixture.measure([job]).await, [50]);
+    fixture.environment.is_idle.store(true, Ordering::Relaxed);
+    assert_eq!(fixture.measure([job]).await, [100]);
+    for (percent, expected) in [(10, 10), (0, 1)] {
+        fixture.control(ControlChange::Speed {
+            job,
+            percent: Some(percent),
+        });
+        assert_eq!(fixture.measure([job]).await, [expected]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn working_kinds_share_the_budget_in_proportion_to_their_speeds() {
+    let fixture = Fixture::new();
+    let kinds = [JobKind::Heal, JobKind::Rebalance, JobKind::Lifecycle];
+    let tasks = kinds.map(|kind| fixture.spawn(kind, FakeJob::default()));
+    assert_eq!(fixture.measure(kinds).await, [42, 42, 17]);
+    fixture.control(ControlChange::Budget { percent: Some(24) });
+    assert_eq!(fixture.measure(kinds).await, [10, 10, 4]);
+    tasks[1].abort();
+    fixture.control(ControlChange::Pause { job: kinds[2] });
+    assert_eq!(fixture.measure(kinds).await, [24, 0, 0]);
+    assert_eq!(fixture.status(kinds[1]).jobs[0].state, JobState::Idle);
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_jobs_of_one_kind_take_turns_within_its_share() {
+    let fixture = Fixture::new();
+    let kind = JobKind::ReplicationScan;
+    for _ in 0..125 {
+        fixture.spawn(kind, FakeJob::default());
+    }
+    assert_eq!(fixture.measure([kind]).await, [50]);
+    let status = fixture.status(kind);
+    assert!(status.jobs.iter().all(|job| job.done == 4));
+    assert_eq!(status.omitted, 25);
+}
+
+#[tokio::test(start_paused = true)]
+async fn stalled_step_does_not_block_other_kinds() {
+    let fixture = Fixture::new();
+    fixture.spawn(
+        JobKind::Rewrap,
+        FakeJob {
+            step_time: Duration::MAX,
+            ..FakeJob::default()
+        },
+    );
+    fixture.spawn(JobKind::Heal, FakeJob::default());
+    assert_eq!(fixture.measure([JobKind::Heal]).await, [50]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn higher_speed_shortens_the_current_delay() {
+    let fixture = Fixture::new();
+    let job = JobKind::Scrub;
+    fixture.spawn(
+        job,
+        FakeJob {
+            step_time: Duration::from_secs(30),
+            ..FakeJob::default()
+        },
+    );
+    assert_eq!(fixture.measure([job]).await, [30]);
+    fixture.control(ControlChange::Speed {
+        job,
+        percent: Some(100),
+    });
+    assert_eq!(fixture.measure([job]).await, [90]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn pause_saves_the_position_and_does_not_lower_the_rate() {
+    let fixture = Fixture::new();
+    let job = JobKind::Heal;
+    let fake = FakeJob::default();
+    fixture.spawn(job, fake.clone());
+    sleep(Duration::from_millis(19_950)).await;
+    assert_eq!(fake.checkpoints.lock().len(), 19, "one per second");
+    fixture.control(ControlChange::Pause { job });
+    assert_eq!(fixture.measure([job]).await, [0]);
+    assert_eq!(fixture.status(job).jobs[0].state, JobState::Paused);
+    assert_eq!(fake.checkpoints.lock().last(), Some(&100));
+    fixture.control(ControlChange::Resume { job });
+    sleep(Duration::from_millis(20_050)).await;
+    let status = &fixture.status(job).jobs[0];
+    assert_eq!(
+        (status.done, status.rate, status.eta_seconds),
+        (200, 5.0, Some(160))
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_step_is_reported_and_retried() {
+    let fixture = Fixture::new();
+    fixture.spawn(
+        JobKind::Rewrap,
+        FakeJob {
+            failures_left: 5,
+            ..FakeJob::default()
+        },
+    );
+    sleep(Duration::from_secs(20)).await;
+    let status = fixture.status(JobKind::Rewrap).jobs.remove(0);
+    assert_eq!(
+        (status.state, status.eta_seconds),
+        (JobState::Retrying, None)
+    );
+    assert_eq!(status.last_error.unwrap().message, "no quorum");
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(
+        fixture.status(JobKind::Rewrap).jobs[0].state,
+        JobState::Running
+    );
+}
