@@ -12,55 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use source::{Source, count_word, production, repository_files, test_modules};
 
-/// The crates by layer. A crate may import only lower layers.
-const LAYERS: [&[&str]; 26] = [
-    &["types"],
-    &["lifecycle"],
-    &[
-        "erasure",
-        "placement",
-        "quorum",
-        "s3-types",
-        "crypto",
-        "admin-types",
-        "release",
-        "rollout",
-    ],
-    &["auth"],
-    &["http-client", "admission"],
-    &["s3-client", "notify-targets"],
-    &["migrate"],
-    &["drive", "membership", "kms", "cli"],
-    &["proto"],
-    &["rpc"],
-    &["cluster-state", "store"],
-    &["maintenance", "iam", "notify"],
-    &["replication"],
-    &["s3-api", "admin-api"],
-    &["server-host"],
-    &["server-certs"],
-    &["server-config"],
-    &["server-delivery", "server-http"],
-    &["server-telemetry", "console"],
-    &["server-drives"],
-    &["server-cluster"],
-    &["server-node"],
-    &["server-update"],
-    &["server-admin"],
-    &["server"],
-    &["dev-features"],
-];
-/// Crates up to this layer are pure: no I/O, clock or randomness.
-const PURE_LAYER_MAX: usize = 3;
+/// Its first diagram defines the layers.
+const ARCHITECTURE: &str = include_str!("../../../../ARCHITECTURE.md");
+/// The most crates in a chain of dependencies.
+const CHAIN_LEN_MAX: usize = 12;
 /// Crates with large futures that several other crates await.
-const BOXED_FUTURE_CRATES: [&str; 8] = [
+const BOXED_FUTURE_CRATES: [&str; 5] = [
     "cluster-state",
     "store",
     "maintenance",
-    "server-drives",
-    "server-cluster",
     "server-node",
-    "server-update",
     "server-admin",
 ];
 /// The files that may contain `unsafe`. Each must justify it.
@@ -97,8 +58,6 @@ const TEST_FEATURES: [&str; 6] = [
     "\"suite\"",
     "\"mutants\"",
 ];
-/// Crates through which the console could reach data without authorization (decision 0051).
-const CONSOLE_FORBIDDEN_CRATES: [&str; 5] = ["cluster-state", "drive", "kms", "rpc", "store"];
 /// Dependencies that are forbidden in pure crates.
 const IMPURE_CRATES: [&str; 9] = [
     "tokio",
@@ -131,11 +90,81 @@ const IMPURE_NAMES: [&str; 16] = [
     "SystemTime::now",
 ];
 
-/// Returns the crate and layer of a path below `src/`.
-fn crate_and_layer(path: &str) -> Option<(&str, usize)> {
-    let name = path.strip_prefix("src/")?.split('/').next()?;
-    let layer = LAYERS.iter().position(|crates| crates.contains(&name))?;
-    Some((name, layer))
+/// A line of the diagram.
+struct Crate {
+    layer: &'static str,
+    name: &'static str,
+    is_pure: bool,
+}
+
+/// Returns the crates of the diagram, highest first.
+fn diagram() -> impl Iterator<Item = Crate> {
+    let lines = ARCHITECTURE.split("```").nth(1).unwrap().lines().skip(1);
+    let mut layer = "";
+    lines.filter_map(move |line| {
+        let mut words = line.split_whitespace().peekable();
+        layer = words.next_if(|word| word.ends_with('/')).unwrap_or(layer);
+        let word = words.next()?;
+        Some(Crate {
+            layer,
+            name: word.trim_end_matches('*'),
+            is_pure: word.ends_with('*'),
+        })
+    })
+}
+
+fn crate_of(path: &str) -> Option<Crate> {
+    diagram().find(|entry| path.starts_with(&format!("src/{}{}/", entry.layer, entry.name)))
+}
+
+/// Returns whether an import is forbidden although the layers allow it.
+fn is_forbidden_import(importer: &str, imported: &str) -> bool {
+    match imported {
+        "cli" => importer != "server",
+        "admin-api" | "s3-api" => {
+            ["server-host", "server-config", "server-http"].contains(&importer)
+        }
+        // The console could reach data without authorization (decision 0051).
+        "cluster-state" | "drive" | "kms" | "rpc" | "store" => importer == "console",
+        _ => false,
+    }
+}
+
+fn long_chains(files: &[Source]) -> Vec<String> {
+    let mut chains: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for Crate { layer, name, .. } in Vec::from_iter(diagram()).into_iter().rev() {
+        let path = format!("src/{layer}{name}/Cargo.toml");
+        let Some(manifest) = files.iter().find(|file| file.path == path) else {
+            return vec![format!("{path}: is in ARCHITECTURE.md, but does not exist")];
+        };
+        let imports = table(&manifest.text, "dependencies").into_iter();
+        let longest = imports
+            .filter_map(|other| chains.get(other))
+            .max_by_key(|chain| chain.len());
+        let mut chain = longest.cloned().unwrap_or_default();
+        chain.push(name);
+        if chain.len() > CHAIN_LEN_MAX {
+            return vec![format!("chain of dependencies is too long: {chain:?}")];
+        }
+        chains.insert(name, chain);
+    }
+    Vec::new()
+}
+
+#[test]
+fn chain_of_thirteen_crates_is_too_long() {
+    for (imports, violations) in [(11, 0), (12, 1)] {
+        let mut below = diagram().skip(1).take(imports);
+        let manifest = |entry: Crate| Source {
+            path: format!("src/{}{}/Cargo.toml", entry.layer, entry.name),
+            text: format!(
+                "[dependencies]\n{} = 1",
+                below.next().map_or("tokio", |next| next.name)
+            ),
+        };
+        let files: Vec<Source> = diagram().map(manifest).collect();
+        assert_eq!(long_chains(&files).len(), violations);
+    }
 }
 
 /// The names in one table of a manifest, such as `dependencies`.
@@ -161,30 +190,30 @@ fn layer_violations(files: &[Source]) -> Vec<String> {
         if !file.path.starts_with("src/") {
             continue;
         }
-        let Some((name, layer)) = crate_and_layer(&file.path) else {
-            found.push(format!("{}: crate is not assigned to a layer", file.path));
+        let Some(Crate { name, is_pure, .. }) = crate_of(&file.path) else {
+            found.push(format!(
+                "{}: crate is not in this layer in ARCHITECTURE.md",
+                file.path
+            ));
             continue;
         };
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
-            // A crate depends on itself to enable a feature for its integration tests.
-            for other in table(&file.text, kind)
-                .into_iter()
-                .filter(|other| *other != name)
-            {
-                let above = LAYERS.iter().skip(layer).flat_map(|crates| crates.iter());
-                if above.into_iter().any(|candidate| *candidate == other) {
+            for other in table(&file.text, kind) {
+                let mut above = diagram().take_while(|entry| entry.name != name);
+                if above.any(|entry| entry.name == other) {
                     found.push(format!(
-                        "{name} (layer {layer}) imports {other}, which is not in a lower layer"
+                        "{name} imports {other}, which ARCHITECTURE.md lists above it"
                     ));
                 }
             }
         }
         for other in table(&file.text, "dependencies") {
-            if layer <= PURE_LAYER_MAX && IMPURE_CRATES.contains(&other) {
+            let is_impure_member = diagram().any(|entry| entry.name == other && !entry.is_pure);
+            if is_pure && (is_impure_member || IMPURE_CRATES.contains(&other)) {
                 found.push(format!("{name} is pure and depends on {other}"));
             }
-            if name == "console" && CONSOLE_FORBIDDEN_CRATES.contains(&other) {
-                found.push(format!("console depends on {other}, bypassing the APIs"));
+            if is_forbidden_import(name, other) {
+                found.push(format!("{name} must not depend on {other}"));
             }
         }
     }
@@ -195,12 +224,12 @@ fn impure_names(files: &[Source]) -> Vec<String> {
     let tests = test_modules(files);
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
-        let Some((_, layer)) = crate_and_layer(&file.path) else {
+        let Some(Crate { is_pure, .. }) = crate_of(&file.path) else {
             continue;
         };
         let outside = ["/tests/", "/benches/", "/examples/", "/crypto/recorder.rs"];
         let tested = tests.iter().any(|module| file.path.starts_with(module));
-        if layer > PURE_LAYER_MAX || tested || outside.iter().any(|part| file.path.contains(part)) {
+        if !is_pure || tested || outside.iter().any(|part| file.path.contains(part)) {
             continue;
         }
         let code = production(&file.text);
@@ -220,8 +249,7 @@ fn impure_names(files: &[Source]) -> Vec<String> {
 fn unboxed_futures(files: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
-        if !crate_and_layer(&file.path).is_some_and(|(name, _)| BOXED_FUTURE_CRATES.contains(&name))
-        {
+        if !crate_of(&file.path).is_some_and(|entry| BOXED_FUTURE_CRATES.contains(&entry.name)) {
             continue;
         }
         for function in production(&file.text).split("pub async fn ").skip(1) {
@@ -378,9 +406,10 @@ fn non_members(files: &[Source]) -> Vec<String> {
         .collect();
     let is_non_member = |file: &&Source| {
         let dir = file.path.trim_end_matches("/Cargo.toml");
-        let below = dir
-            .rsplit_once('/')
-            .map(|(parent, _)| format!("{parent}/*"));
+        let below = match dir.split('/').collect::<Vec<_>>()[..] {
+            [top, _, _] => Some(format!("{top}/*/*")),
+            _ => None,
+        };
         let member =
             members.contains(dir) || below.is_some_and(|all| members.contains(all.as_str()));
         !member && !file.text.lines().any(|line| line.trim() == "[workspace]")
@@ -405,6 +434,7 @@ fn repository_follows_architecture_rules() {
     );
     let rules = [
         layer_violations,
+        long_chains,
         impure_names,
         unboxed_futures,
         imports::import_cycles,
@@ -439,7 +469,12 @@ type Rule = fn(&[Source]) -> Vec<String>;
 type Case = (Rule, &'static str, &'static str);
 
 /// Rules, each with a file that violates it once.
-const VIOLATIONS: [Case; 21] = [
+const VIOLATIONS: [Case; 22] = [
+    (
+        layer_violations,
+        "src/server/server-config/Cargo.toml",
+        "[dependencies]\ncli.workspace = true\n",
+    ),
     (
         unboxed_futures,
         "src/storage/store/lib.rs",
@@ -528,7 +563,7 @@ const VIOLATIONS: [Case; 21] = [
         "scripts/bench",
         concat!("cd /wo", "rk/main\n"),
     ),
-    (non_members, "src/deep/er/Cargo.toml", "[package]\n"),
+    (non_members, "src/de/ep/er/Cargo.toml", "[package]\n"),
 ];
 
 #[test]

@@ -9,13 +9,13 @@ use crate::source::{Source, block, production, test_modules};
 
 /// The crates whose top-level modules must not form an import cycle.
 const ACYCLIC_CRATES: [&str; 7] = [
-    "store",
-    "admin-api",
-    "s3-api",
-    "server-host",
-    "server-http",
-    "server-telemetry",
-    "server-admin",
+    "storage/store",
+    "api/admin-api",
+    "api/s3-api",
+    "server/server-host",
+    "server/server-http",
+    "server/server-telemetry",
+    "server/server-admin",
 ];
 /// The module name for items that the crate root defines itself.
 const ROOT: &str = "lib";
@@ -220,7 +220,7 @@ fn cycles_with(path: &str, text: &str) -> Vec<String> {
 fn detects_cycle_through_each_form_of_import() {
     assert_eq!(
         cycles_with("c/d.rs", "use crate::a::A;"),
-        ["s3-api: import cycle: a (a.rs) -> b (b.rs) -> c (c/d.rs) -> a"]
+        ["api/s3-api: import cycle: a (a.rs) -> b (b.rs) -> c (c/d.rs) -> a"]
     );
     for (path, text) in [
         ("c.rs", "use crate::{\n c::{self, D as E},\n b,\n};"),
