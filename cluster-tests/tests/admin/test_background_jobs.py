@@ -7,11 +7,10 @@ import pytest
 
 from harness import Server, wait_until
 from harness.admin_api import admin_request
-from harness.healing import run_census, wait_healed, wipe_drive
+from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.jobs import ITEMS, JOB_SECONDS, Job, create_items
 from harness.key_rotation import finish_rewrap, json_request, restart, static_keys
 from harness.lifecycle import PAST, put_rules, rule, upload_keys
-from harness.healing import PUBLIC_METRICS
 from harness.pools import decommission, wait_for_migration
 from harness.replication import add_rule, site_client, wait_idle
 from harness.s3 import list_keys, versioned_bucket

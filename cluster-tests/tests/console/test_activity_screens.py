@@ -8,9 +8,9 @@ import pytest
 from playwright.sync_api import expect
 
 from harness import USER, wait_until
-from harness.tenants import Tenant
 from harness.admin_api import admin_request
 from harness.jobs import Job, create_items
+from harness.tenants import Tenant
 
 
 def test_requests_appear_in_the_trace_and_the_charts(server, console):

@@ -119,6 +119,10 @@ pub enum NodeOp {
     MetricsHistory(HistoryRequest),
     /// Returns the busiest users or buckets.
     TopTenants(Scope),
+    /// Returns the background jobs of all nodes.
+    ListJobs,
+    /// Pauses, resumes or throttles background jobs.
+    ControlJobs,
 }
 
 /// Number of locks listed if the request has no `count`.
@@ -194,6 +198,8 @@ impl NodeOp {
             ("GET", "node-ca/status") => Self::NodeCaStatus,
             ("GET", "fault-tolerance") => Self::FaultMap(FaultMapRequest::parse(query)?),
             ("GET", "metrics-history") => Self::MetricsHistory(HistoryRequest::parse(query)?),
+            ("GET", "jobs") => Self::ListJobs,
+            ("POST", "jobs") => Self::ControlJobs,
             ("GET", "top/users") => Self::TopTenants(Scope::User),
             ("GET", "top/buckets") => Self::TopTenants(Scope::Bucket),
             _ => return Ok(DiagnosticOp::parse(method, path, query)?.map(Self::Diagnostic)),
@@ -229,6 +235,8 @@ impl NodeOp {
             Self::EventBacklog(_) | Self::RotateNodeCa { .. } => &[Action::ConfigUpdate],
             Self::NodeCaStatus | Self::FaultMap(_) => &[Action::ServerInfo],
             Self::MetricsHistory(_) => &[Action::ServerInfo, Action::Prometheus],
+            Self::ListJobs => &[Action::Heal],
+            Self::ControlJobs => &[Action::ConfigUpdate],
             Self::TopTenants(_) => &[Action::ServerInfo, Action::ConfigUpdate],
         }
     }

@@ -112,7 +112,8 @@ impl Command {
             | Self::RevokeSessionKeys
             | Self::SetNodeCa(..)
             | Self::SetRollouts(_)
-            | Self::Sites(_) | Self::Jobs(_)
+            | Self::Sites(_)
+            | Self::Jobs(_)
             | Self::SetRateLimit { .. }
             | Self::RaiseFormatLevel { .. } => FormatLevel::BASELINE,
         }

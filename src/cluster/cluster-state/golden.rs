@@ -179,6 +179,14 @@ fn rate_limits_and_retained_quotas_keep_their_fields() {
 }
 
 #[test]
+fn job_commands_apply_without_losing_a_field() {
+    let state = apply_commands(1000, include_str!("golden/level-8/jobs.jsonl"));
+    let expected = r#"{"checkpoints":{"lifecycle/0":"[]"},
+        "controls":{"budget":40,"paused":["upload-expiry"],"speeds":{"scrub":30}}}"#;
+    assert_preserves(&state.jobs, expected);
+}
+
+#[test]
 fn ldap_commands_apply_without_losing_a_field() {
     let state = apply_commands(6000, include_str!("golden/level-8/ldap.jsonl"));
     let users = &state.identities.users;

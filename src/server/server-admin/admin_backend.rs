@@ -11,6 +11,7 @@ mod heal;
 mod health_info;
 mod history;
 mod info;
+mod jobs;
 mod lifecycle_preview;
 mod metrics;
 mod node_ca;
@@ -268,6 +269,8 @@ async fn dispatch(
         NodeOp::NodeCaStatus => node_ca::status(admin, ctx),
         NodeOp::FaultMap(request) => fault_map::handle(request, admin, ctx).await,
         NodeOp::MetricsHistory(request) => history::metrics(request, admin, ctx).await,
+        NodeOp::ListJobs => jobs::list(admin, ctx).await,
+        NodeOp::ControlJobs => jobs::control(ctx).await,
         NodeOp::TopTenants(scope) => history::top_tenants(scope, admin, ctx).await,
     }
 }

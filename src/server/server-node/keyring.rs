@@ -8,7 +8,7 @@ use cluster_state::{ClusterState, Command, CommandError, KeyMaterial, KeysChange
 use crypto::KeyEncryptionKey;
 use futures_util::future::BoxFuture;
 use kms::{BUILT_IN, BUILT_IN_KEY, Error, GeneratedKey, KeyServer, Keyring, ServerConfig};
-use maintenance::{MaintenanceConfigWatch, Rewrapper};
+use maintenance::{JobRunner, Rewrapper};
 use proto::admin::KeyConfigRequest;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use server_config::Config;
@@ -46,7 +46,7 @@ pub fn spawn_key_tasks(
     config: &Config,
     started: &StartedNode,
     keyring: &Arc<Keyring>,
-    rate_limits: &MaintenanceConfigWatch,
+    runner: &Arc<JobRunner>,
     tasks: &mut JoinSet<()>,
 ) {
     let cluster_state = &started.cluster_state;
@@ -65,7 +65,7 @@ pub fn spawn_key_tasks(
                 Some(response.ok()?.config_id)
             })
         }),
-        config_rx: rate_limits.clone(),
+        runner: Arc::clone(runner),
     };
     tasks.spawn(rewrapper.run());
     let ca_certs = config.webhooks.ca_paths.clone();

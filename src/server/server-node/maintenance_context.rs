@@ -1,8 +1,9 @@
-//! Supplies background maintenance with the cluster's clocks and client activity.
+//! Supplies background maintenance with the cluster's clocks, client activity and job controls.
 
 use std::sync::Arc;
 
-use cluster_state::ClusterTime;
+use admin_types::jobs::JobControls;
+use cluster_state::ClusterState;
 use maintenance::ClusterEnvironment;
 use membership::Member;
 use server_http::client_load::ClientLoad;
@@ -14,7 +15,7 @@ use crate::node_admin_client::NodeAdminClient;
 /// The conditions that maintenance checks before expiring uploads or speeding up.
 pub struct ClusterConditions {
     admin_client: Option<NodeAdminClient>,
-    time: Arc<ClusterTime>,
+    cluster_state: Arc<ClusterState>,
     load: Arc<ClientLoad>,
 }
 
@@ -24,7 +25,7 @@ impl ClusterConditions {
         let cluster_handle = started.cluster_handle.as_ref();
         Arc::new(Self {
             admin_client: cluster_handle.map(NodeAdminClient::new),
-            time: Arc::clone(started.cluster_state.time()),
+            cluster_state: Arc::clone(&started.cluster_state),
             load: Arc::clone(load),
         })
     }
@@ -38,11 +39,15 @@ impl ClusterConditions {
 
 impl ClusterEnvironment for ClusterConditions {
     fn now(&self) -> Timestamp {
-        self.time.now()
+        self.cluster_state.time().now()
     }
 
     fn majority_time(&self) -> Option<Timestamp> {
-        self.time.majority_time()
+        self.cluster_state.time().majority_time()
+    }
+
+    fn job_controls(&self) -> JobControls {
+        self.cluster_state.view().jobs.controls.clone()
     }
 
     fn has_active_clients(&self) -> bool {

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use kms::Keyring;
+use maintenance::JobRunner;
 use proto::admin::ReplicationReportRequest;
 use replication::{Replicator, ReplicatorConfig};
 use s3_api::ReplicationDecryptor;
@@ -16,6 +17,7 @@ pub fn new_replicator(
     context: &StartupContext<'_>,
     started: &StartedNode,
     keyring: &Arc<Keyring>,
+    runner: &Arc<JobRunner>,
 ) -> Arc<Replicator> {
     let StartedNode {
         store,
@@ -25,6 +27,7 @@ pub fn new_replicator(
     } = started;
     let admin_client = started.cluster_handle.as_ref().map(NodeAdminClient::new);
     Replicator::new(ReplicatorConfig {
+        runner: Arc::clone(runner),
         store: Arc::clone(store),
         cluster_state: Arc::clone(cluster_state),
         decryptor: Box::new(ReplicationDecryptor::new(store, cluster_state, keyring)),

@@ -11,7 +11,7 @@ use admin_api::{
 use cluster_state::{ClusterState, Credential};
 use futures_util::future::join_all;
 use kms::Keyring;
-use maintenance::{LifecycleScanner, Maintenance, MaintenanceConfigWatch};
+use maintenance::{Maintenance, MaintenanceConfigWatch};
 use membership::NodeDriveStatus;
 use s3_api::Quotas;
 use server_admin::admin_backend::ClusterAdmin;
@@ -227,7 +227,7 @@ async fn run(
     let current = effective_config(&config, &started.cluster_state.view().settings.current);
     started.sources.configure(&started.store, &current);
     let (rate_tx, rate_rx) = watch::channel(current.maintenance);
-    let mut background = BackgroundTasks::start(&context, &rate_rx.into(), &mut started, keyring);
+    let mut background = BackgroundTasks::start(&context, rate_rx.into(), &mut started, keyring);
     let (drain, draining) = watch::channel(false);
     let node = build_node(&context, &started, &mut background, draining);
 
@@ -384,7 +384,8 @@ fn build_node(
         tokio::spawn(async move { iam.run_pause_detector().await });
     }
     let admin_client = started.cluster_handle.as_ref().map(NodeAdminClient::new);
-    let replicator = new_replicator(context, started, &background.keyring);
+    let runner = background.maintenance.runner();
+    let replicator = new_replicator(context, started, &background.keyring, runner);
     background.tasks.spawn(Arc::clone(&replicator).run());
     let usage = background.usage.clone();
     let quotas = Quotas::new(Box::new(move |bucket| usage.borrow().bytes(bucket)));
@@ -407,7 +408,8 @@ fn build_node(
         configured_root: configured_root(config),
         profiler: Profiler::default(),
         samples: Default::default(),
-        heal_jobs: HealJobs::new(&started.cluster_state, &started.store),
+        heal_jobs: HealJobs::new(&started.cluster_state, &started.store, runner),
+        jobs: Arc::clone(runner),
         sources: Arc::clone(&started.sources),
         admin_client,
     });
@@ -417,6 +419,10 @@ fn build_node(
             .node
             .get_or_init(|| Arc::<LocalNode>::downgrade(&node));
     }
+    background.tasks.spawn({
+        let node = Arc::clone(&node);
+        async move { node.heal_jobs.run().await }
+    });
     server_node::rate_limits::spawn(&node);
     node
 }
@@ -602,7 +608,7 @@ impl BackgroundTasks {
     /// tasks.
     fn start(
         context: &StartupContext<'_>,
-        rate_limits: &MaintenanceConfigWatch,
+        schedules: MaintenanceConfigWatch,
         started: &mut StartedNode,
         keyring: Arc<Keyring>,
     ) -> Self {
@@ -617,15 +623,17 @@ impl BackgroundTasks {
         let admin_client = cluster_handle.as_ref().map(NodeAdminClient::new);
         let mut tasks = spawn_drive_monitors(started, context.control);
         let conditions = ClusterConditions::new(started, &context.metrics.demand);
-        let scanner = LifecycleScanner::new(
-            Arc::clone(cluster_state),
-            Arc::clone(store),
-            Arc::<ClusterConditions>::clone(&conditions),
-        );
         tasks.spawn(store.queue().run());
-        tasks.spawn(scanner.run());
         let maintenance =
-            Maintenance::start_with_environment(Arc::clone(store), rate_limits.clone(), conditions);
+            Maintenance::start_with_environment(Arc::clone(store), schedules, conditions);
+        let runner = maintenance.runner();
+        for run in [maintenance::run_lifecycle, maintenance::run_migration] {
+            tasks.spawn(run(
+                Arc::clone(runner),
+                Arc::clone(cluster_state),
+                Arc::clone(store),
+            ));
+        }
         tokio::spawn(rebuild::run(
             Arc::clone(topology),
             Arc::clone(cluster_state),
@@ -640,7 +648,7 @@ impl BackgroundTasks {
         }
         let drives = drive_status_source(topology, cluster_handle.as_ref());
         let usage = spawn_usage_tasks(started, admin_client, &mut tasks);
-        spawn_key_tasks(context.config, started, &keyring, rate_limits, &mut tasks);
+        spawn_key_tasks(context.config, started, &keyring, runner, &mut tasks);
         let used = keyring.watch_used_keys();
         tasks.spawn(maintain_bootstrap_files(
             Arc::clone(topology),

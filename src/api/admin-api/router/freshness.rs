@@ -45,6 +45,7 @@ fn works_without_quorum(parts: &Parts) -> bool {
             "events/status",
             "fault-tolerance",
             "info",
+            "jobs",
             "log",
             "metrics",
             "metrics-history",

@@ -2,12 +2,31 @@ import { Gauge, Pause, Play } from "lucide-preact";
 import { admin } from "../../api/client";
 import { ALIAS, command, formatCount, formatDuration, visible } from "../../format";
 import { may } from "../../session";
-import { Async, Button, FormDialog, IconButton, Notice, Status, Table, TextField, confirmAction, openDialog, runAction, useQuery } from "../../ui";
+import {
+  Async,
+  Button,
+  FormDialog,
+  IconButton,
+  Notice,
+  Status,
+  Table,
+  TextField,
+  confirmAction,
+  openDialog,
+  runAction,
+  useQuery,
+} from "../../ui";
 import { useFields } from "../common/fields";
 import { Intro, capitalize } from "../common/layout";
 
 const REFRESH_MS = 2000;
-const TONES = { retrying: "danger", running: "ok", waiting: "info", paused: "warning", idle: "neutral" } as const;
+const TONES = {
+  retrying: "danger",
+  running: "ok",
+  waiting: "info",
+  paused: "warning",
+  idle: "neutral",
+} as const;
 /** What stops while a job is paused. A job without an entry cannot be paused. */
 const PAUSE_EFFECTS: Record<string, string> = {
   heal: "Drives are not rebuilt or caught up, so further failures can lose data. Rolling updates wait.",
@@ -45,13 +64,21 @@ type Row = ReturnType<typeof toRows>[number];
 function toRows(list: JobList) {
   const all = Object.entries(list.nodes).flatMap(([node, groups]) =>
     groups.flatMap(({ jobs, omitted, ...group }) =>
-      jobs.map((job, index) => ({ ...job, ...group, node, key: `${group.kind}/${node}/${index}`, omitted: index === jobs.length - 1 ? omitted : 0 })),
+      jobs.map((job, index) => ({
+        ...job,
+        ...group,
+        node,
+        key: `${group.kind}/${node}/${index}`,
+        omitted: index === jobs.length - 1 ? omitted : 0,
+      })),
     ),
   );
   return [...new Set(all.map((row) => row.kind))].flatMap((kind) => {
     const rows = all.filter((row) => row.kind === kind);
     const notable = rows.filter((row) => row.hasWork || row.lastError);
-    return notable.length ? notable : rows.slice(0, 1).map((row) => ({ ...row, node: "–", target: "" }));
+    return notable.length
+      ? notable
+      : rows.slice(0, 1).map((row) => ({ ...row, node: "–", target: "" }));
   });
 }
 
@@ -61,17 +88,30 @@ function formatProgress({ hasWork, done, total }: Job): string {
 }
 
 export function BackgroundJobs() {
-  const query = useQuery((signal) => admin<JobList>("GET", "jobs", { signal }), [], { refreshMs: REFRESH_MS });
+  const query = useQuery((signal) => admin<JobList>("GET", "jobs", { signal }), [], {
+    refreshMs: REFRESH_MS,
+  });
   const mayChange = may("admin:ConfigUpdate");
   return (
     <Async query={query}>
       {(list) => (
         <>
-          <Intro text={`A job's speed is the share of time that it may work. On each node, the speeds of working jobs add up to at most ${list.budgetPercent}%.`}>
-            {mayChange && <Button icon={Gauge} onClick={() => openDialog(<PercentDialog current={list.controls.budget} />)}>Change budget</Button>}
+          <Intro
+            text={`A job's speed is the share of time that it may work. On each node, the speeds of working jobs add up to at most ${list.budgetPercent}%.`}
+          >
+            {mayChange && (
+              <Button
+                icon={Gauge}
+                onClick={() => openDialog(<PercentDialog current={list.controls.budget} />)}
+              >
+                Change budget
+              </Button>
+            )}
           </Intro>
           {Object.entries(list.unreachable).map(([node, reason]) => (
-            <Notice key={node} tone="warning" title={`The jobs of ${node} are unknown`}>{reason}</Notice>
+            <Notice key={node} tone="warning" title={`The jobs of ${node} are unknown`}>
+              {reason}
+            </Notice>
           ))}
           <Table
             label="Background jobs"
@@ -80,12 +120,34 @@ export function BackgroundJobs() {
             columns={[
               { header: "Job", cell: (row) => <Description row={row} /> },
               { header: "Node", optional: true, cell: (row) => row.node },
-              { header: "State", cell: (row) => <Status tone={TONES[row.state]}>{capitalize(row.state)}</Status> },
-              { header: "Speed", align: "right", optional: true, cell: (row) => `${Math.round(row.speedPercent)}%` },
+              {
+                header: "State",
+                cell: (row) => <Status tone={TONES[row.state]}>{capitalize(row.state)}</Status>,
+              },
+              {
+                header: "Speed",
+                align: "right",
+                optional: true,
+                cell: (row) => `${Math.round(row.speedPercent)}%`,
+              },
               { header: "Progress", align: "right", cell: formatProgress },
-              { header: "Items/s", align: "right", optional: true, cell: (row) => (row.state === "running" ? row.rate.toFixed(1) : "–") },
-              { header: "Time left", align: "right", optional: true, cell: (row) => (row.etaSeconds === null ? "–" : formatDuration(row.etaSeconds)) },
-              { header: "", cell: (row) => mayChange && <Controls row={row} speed={list.controls.speeds[row.kind]} /> },
+              {
+                header: "Items/s",
+                align: "right",
+                optional: true,
+                cell: (row) => (row.state === "running" ? row.rate.toFixed(1) : "–"),
+              },
+              {
+                header: "Time left",
+                align: "right",
+                optional: true,
+                cell: (row) => (row.etaSeconds === null ? "–" : formatDuration(row.etaSeconds)),
+              },
+              {
+                header: "",
+                cell: (row) =>
+                  mayChange && <Controls row={row} speed={list.controls.speeds[row.kind]} />,
+              },
             ]}
           />
         </>
@@ -104,7 +166,14 @@ function Description({ row: { kind, target, waitingFor, lastError, omitted } }: 
   return (
     <>
       {kind}
-      {notes.map((note) => note && <div key={note} class="muted">{visible(note)}</div>)}
+      {notes.map(
+        (note) =>
+          note && (
+            <div key={note} class="muted">
+              {visible(note)}
+            </div>
+          ),
+      )}
     </>
   );
 }
@@ -124,11 +193,19 @@ function Controls({ row: { kind: job, state }, speed }: { row: Row; speed?: numb
   return (
     <>
       {state === "paused" ? (
-        <IconButton icon={Play} label={`Resume ${job}`} onClick={() => runAction(() => send("resume"), "Job resumed")} />
+        <IconButton
+          icon={Play}
+          label={`Resume ${job}`}
+          onClick={() => runAction(() => send("resume"), "Job resumed")}
+        />
       ) : (
         effect && <IconButton icon={Pause} label={`Pause ${job}`} onClick={pause} />
       )}
-      <IconButton icon={Gauge} label={`Change the speed of ${job}`} onClick={() => openDialog(<PercentDialog job={job} current={speed} />)} />
+      <IconButton
+        icon={Gauge}
+        label={`Change the speed of ${job}`}
+        onClick={() => openDialog(<PercentDialog job={job} current={speed} />)}
+      />
     </>
   );
 }
@@ -146,7 +223,14 @@ function PercentDialog({ job, current }: { job?: string; current?: number | null
       command={command("admin", "jobs", action, ALIAS, job, String(percent ?? "default"))}
       onSubmit={() => admin("POST", "jobs", { json: { action, job, percent } })}
     >
-      <TextField label="Percent of the time" type="number" min={1} max={job ? 100 : 900} placeholder="Default" {...bind("percent")} />
+      <TextField
+        label="Percent of the time"
+        type="number"
+        min={1}
+        max={job ? 100 : 900}
+        placeholder="Default"
+        {...bind("percent")}
+      />
     </FormDialog>
   );
 }
