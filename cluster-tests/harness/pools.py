@@ -48,8 +48,8 @@ def surviving_objects(server, bucket, stored):
     return readable
 
 
-def wait_for_migration(server, seconds=120):
-    """Waits until no slot is migrating."""
+def wait_for_relocation(server, seconds=120):
+    """Waits until no slot is relocating."""
     wait_until("all keys are in their new pools", lambda: server.metric("sarsen_slots_moving") == 0, seconds)
 
 

@@ -11,7 +11,7 @@ from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.jobs import ITEMS, JOB_SECONDS, Job, create_items
 from harness.key_rotation import finish_rewrap, json_request, restart, static_keys
 from harness.lifecycle import PAST, put_rules, rule, upload_keys
-from harness.pools import decommission, wait_for_migration
+from harness.pools import decommission, wait_for_relocation
 from harness.replication import add_rule, site_client, wait_idle
 from harness.s3 import list_keys, versioned_bucket
 from harness.scrub import SCRUB_ENV
@@ -116,7 +116,7 @@ def test_decommission_resumes():
         job, bucket = prepare(server, "rebalance")
         decommission(server, "start", 0)
         crash_midway(job)
-        wait_for_migration(server)
+        wait_for_relocation(server)
         assert "empty" in decommission(server, "status").splitlines()[0]
         assert len(list_keys(server.client(), bucket)) == ITEMS
 

@@ -8,7 +8,7 @@ from harness import KIB, Server, assert_equal, wait_until
 from harness.healing import PUBLIC_METRICS, wait_healed, wipe_drive
 from harness.mounts import log_contains
 from harness.multipart import complete_upload, create_upload, upload_parts
-from harness.pools import wait_for_migration
+from harness.pools import wait_for_relocation
 from harness.usage import reported_usage, wait_for_exact_usage
 
 
@@ -72,8 +72,8 @@ def test_usage_is_exact_after_replacing_drives_and_adding_a_pool():
         server.stop()
         server.add_pool(4)
         server.start()
-        wait_until("the migration starts", lambda: log_contains(server, "migrating slots to other pools"), 60)
-        wait_for_migration(server)
+        wait_until("the relocation starts", lambda: log_contains(server, "relocating slots to other pools"), 60)
+        wait_for_relocation(server)
         server.client().put_object(Bucket=bucket, Key="last", Body=b"x")
         wait_for_exact_usage(server, bucket)
 

@@ -8,7 +8,7 @@ from harness.cluster.state import run_state_command
 from harness.healing import PUBLIC_METRICS
 from harness.key_rotation import finish_rewrap, json_request
 from harness.object_lock import assert_protected, lock_params, locked_bucket, put_version, set_default
-from harness.pools import decommission, wait_for_migration
+from harness.pools import decommission, wait_for_relocation
 from harness.s3 import versioned_bucket
 
 
@@ -20,7 +20,7 @@ def test_locks_survive_a_pool_move_and_a_rewrap():
             lock = lock_params("COMPLIANCE") if number % 2 else {"ObjectLockLegalHoldStatus": "ON"}
             stored.append((put_version(s3, bucket, str(number), data, **lock), data))
         decommission(server, "start", 0)
-        wait_for_migration(server)
+        wait_for_relocation(server)
         json_request(server, "POST", "kms/v1/key/rotate", "key-id=sarsen-default")
         assert finish_rewrap(server)[:2] == (len(stored), 0)
         for version, data in stored:

@@ -133,7 +133,7 @@ def test_multi_pool_cluster_serves_during_a_decommission(plan):
             "the pool is empty", lambda: "empty" in decommission(nodes[0], "status").splitlines()[0], MOVE_SECONDS
         )
         for node, s3 in zip(nodes, clients):
-            assert_bucket_contents(s3, bucket, stored, f"after the migration, through {node}")
+            assert_bucket_contents(s3, bucket, stored, f"after the relocation, through {node}")
 
 
 @pytest.mark.root
@@ -184,7 +184,7 @@ def wait_for_rebalance_status(nodes, status):
 
 @contextlib.contextmanager
 def open_uploads(node):
-    """Open uploads keep their slots migrating, so the migration cannot finish before the test's next command."""
+    """Open uploads keep their slots relocating, so the relocation cannot finish before the test's next command."""
     s3, bucket = retrying_client(node), node.bucket()
     uploads = {str(key): s3.create_multipart_upload(Bucket=bucket, Key=str(key))["UploadId"] for key in range(40)}
     yield
@@ -217,7 +217,7 @@ def test_decommission_is_cancelled_through_another_node(plan):
         with open_uploads(nodes[0]):
             decommission(nodes[1], "start", 0)
             wait_until(
-                "the migration is partly complete",
+                "the relocation is partly complete",
                 lambda: 0 < nodes[2].metric("sarsen_slots_moving") < slot_count,
                 MOVE_SECONDS,
             )
@@ -250,7 +250,7 @@ def test_rebalance_is_stopped_and_started_through_other_nodes(plan):
         with open_uploads(nodes[0]):
             pools.add(nodes, 3)
             pools.restart(nodes)
-            wait_until("the slot migration starts", lambda: not migration_finished(nodes), MOVE_SECONDS)
+            wait_until("the slot relocation starts", lambda: not relocation_finished(nodes), MOVE_SECONDS)
             admin_request(nodes[1], "POST", "rebalance/stop")
             pools.restart(nodes[1:2])
             wait_for_rebalance_status(nodes, "Stopped")
@@ -282,7 +282,7 @@ def test_new_pool_waits_for_a_drive_that_cannot_be_formatted_and_its_node_serves
         pools.restart([old])
         wait_until(
             "the pool owns its share of slots",
-            lambda: "pending:" not in pool_status(old, 1) and migration_finished(pools.nodes),
+            lambda: "pending:" not in pool_status(old, 1) and relocation_finished(pools.nodes),
             MOVE_SECONDS,
         )
         assert_bucket_contents(retrying_client(new.wait()), bucket, stored, "with the new pool")
@@ -312,7 +312,7 @@ def test_more_drives_on_the_same_nodes_are_used_once_all_were_restarted(plan):
             nodes[0].start()
             wait_until(
                 "the new pool owns its share of slots",
-                lambda: "pending:" not in pool_status(nodes[2], 1) and migration_finished(nodes),
+                lambda: "pending:" not in pool_status(nodes[2], 1) and relocation_finished(nodes),
                 MOVE_SECONDS,
             )
         assert_equal(slots(nodes[1], 1) > 300, True, pool_status(nodes[1], 1))
@@ -323,7 +323,7 @@ def test_more_drives_on_the_same_nodes_are_used_once_all_were_restarted(plan):
             "requests that failed",
         )
         for node in nodes:
-            assert_bucket_contents(retrying_client(node), bucket, stored, f"after the migration, through {node}")
+            assert_bucket_contents(retrying_client(node), bucket, stored, f"after the relocation, through {node}")
         # A node that omits the active pool logs an error and exits.
         nodes[2].stop()
         nodes[2].arguments = pools.drive_args[:1]
@@ -472,7 +472,7 @@ def test_recovery_can_omit_only_an_empty_pool(plan):
 
 
 @contextlib.contextmanager
-def missed_migration():
+def missed_relocation():
     """Yields a stopped cluster whose last node missed a decommission. The first node has the
     backups `older` and `newer`. Verifies all objects on exit.
     """
@@ -498,10 +498,10 @@ def missed_migration():
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
 @pytest.mark.slow
-def test_backup_restores_on_a_node_that_missed_a_migration():
+def test_backup_restores_on_a_node_that_missed_a_relocation():
     """Covers a backup that is newer than the node's state, and one that is older."""
     for backup in ("newer", "older"):
-        with missed_migration() as pools:
+        with missed_relocation() as pools:
             output = run_state_command(pools.nodes[-1], "restore", pools.nodes[0].home / backup)
             assert_equal("Restored the cluster state" in output, True, output)
 
@@ -509,10 +509,10 @@ def test_backup_restores_on_a_node_that_missed_a_migration():
 @pytest.mark.root
 @pytest.mark.slow
 @pytest.mark.min_nodes(3)
-def test_recovery_succeeds_on_a_node_that_missed_a_migration():
+def test_recovery_succeeds_on_a_node_that_missed_a_relocation():
     """Covers passing the flag, and following the command's advice afterwards."""
     for flags in (["--search-both-pools"], []):
-        with missed_migration() as pools:
+        with missed_relocation() as pools:
             last = pools.nodes[-1]
             output = run_state_command(last, "recover", *flags)
             assert_equal(
@@ -582,7 +582,7 @@ def test_new_nodes_replace_old_nodes_under_load(plan):
             for node in new:
                 node.wait()
             pools.nodes = old + new
-            wait_until("the new pool owns its share of slots", lambda: migration_finished(pools.nodes), MOVE_SECONDS)
+            wait_until("the new pool owns its share of slots", lambda: relocation_finished(pools.nodes), MOVE_SECONDS)
             decommission(new[3], "start", 0)
             wait_until("the old pool is empty", lambda: "empty" in pool_status(new[1], 0), MOVE_SECONDS)
         load.clients = {str(node): retrying_client(node) for node in new}
@@ -648,8 +648,8 @@ def test_enabling_versioning_fails_while_leaseholders_cannot_be_fenced():
         wait_until("versioning is enabled", lambda: enable() == (200, {"isSet": True}), 60)
 
 
-def migration_finished(nodes):
-    """Returns whether all nodes report that no slot is migrating."""
+def relocation_finished(nodes):
+    """Returns whether all nodes report that no slot is relocating."""
     return all(node.metric("sarsen_slots_moving") == 0 for node in nodes)
 
 
@@ -692,7 +692,7 @@ def test_pool_on_one_node_is_rejected_then_forced_lost_and_abandoned():
         extra.start()
         wait_until("the pool is active but empty", lambda: "slots, unused" in pool_status(first, 1), MOVE_SECONDS)
         start_rebalance(first)
-        wait_until("the objects have moved", lambda: slots(first, 1) and migration_finished(nodes), MOVE_SECONDS)
+        wait_until("the objects have moved", lambda: slots(first, 1) and relocation_finished(nodes), MOVE_SECONDS)
 
         extra.kill()
         restart_all(pools.drive_args)

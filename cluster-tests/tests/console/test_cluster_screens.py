@@ -113,7 +113,7 @@ def test_rebalance_is_stopped_and_resumed(open_console):
     with with_console(Server(pools=(4,))) as server:
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket, 15)
-        # Open uploads keep their slots migrating.
+        # Open uploads keep their slots relocating.
         uploads = {str(key): s3.create_multipart_upload(Bucket=bucket, Key=str(key))["UploadId"] for key in range(40)}
         server.stop()
         added_drives = server.add_pool(4)

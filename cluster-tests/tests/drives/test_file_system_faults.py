@@ -23,7 +23,7 @@ from harness.mounts import (
     status_of,
     store,
 )
-from harness.pools import decommission, wait_for_migration
+from harness.pools import decommission, wait_for_relocation
 
 
 def fill_drive(drive):
@@ -371,7 +371,7 @@ def fill_nearly(disk):
 
 @pytest.mark.root
 @pytest.mark.slow
-def test_keys_migrate_out_of_a_full_pool_only_if_they_fit():
+def test_keys_relocate_out_of_a_full_pool_only_if_they_fit():
     server = Server(pools=(2, 2), variables=PUBLIC_METRICS)
     _, second = pools = [server.drives[0].parent, server.drives[2].parent]
 
@@ -394,18 +394,18 @@ def test_keys_migrate_out_of_a_full_pool_only_if_they_fit():
                 40,
             )
             assert_equal(
-                (slots(), log_contains(server, "migrating slots to other pools")),
+                (slots(), log_contains(server, "relocating slots to other pools")),
                 (512, False),
-                "slot count and migration log while both pools have free space",
+                "slot count and relocation log while both pools have free space",
             )
             fill_nearly(second)
-            wait_until("slots migrate out of the full pool", lambda: slots() > 800, 60)
+            wait_until("slots relocate out of the full pool", lambda: slots() > 800, 60)
             client(server).assert_fails(
                 "the other pools have only", "admin", "decommission", "start", "mycluster1", "0"
             )
-            wait_for_migration(server)
-            assert_readable(s3, bucket, keys, "after the migration")
-            # Compare names, because migrated shards are still being removed.
+            wait_for_relocation(server)
+            assert_readable(s3, bucket, keys, "after the relocation")
+            # Compare names, because relocated shards are still being removed.
             before, keys = files(), store(s3, bucket, "after", 200)
             in_free_pool, full = (len(now - old) for now, old in zip(files(), before))
             assert_equal(
@@ -413,11 +413,11 @@ def test_keys_migrate_out_of_a_full_pool_only_if_they_fit():
                 True,
                 f"{in_free_pool} new shards in the pool with free space, {full} in the full pool",
             )
-            assert_readable(s3, bucket, keys, "objects written after the migration")
+            assert_readable(s3, bucket, keys, "objects written after the relocation")
 
 
 @pytest.mark.root
-def test_migration_reverses_when_the_target_pool_fills_up():
+def test_relocation_reverses_when_the_target_pool_fills_up():
     server = Server(pools=(2, 2), variables=PUBLIC_METRICS)
     _, second = pools = [server.drives[0].parent, server.drives[2].parent]
     added = server.drive_args.pop()
@@ -425,7 +425,7 @@ def test_migration_reverses_when_the_target_pool_fills_up():
         s3 = server.client()
         bucket = server.bucket(s3)
         keys = store(s3, bucket, "before", 20)
-        # Open uploads keep their slots migrating, as a large data set would.
+        # Open uploads keep their slots relocating, as a large data set would.
         for number in range(40):
             s3.create_multipart_upload(Bucket=bucket, Key=f"open{number}")
         server.stop()
@@ -433,10 +433,10 @@ def test_migration_reverses_when_the_target_pool_fills_up():
         server.start()
         wait_until("slots are assigned to the new pool", lambda: "512 of 1024" in decommission(server, "status"), 60)
         fill_nearly(second)
-        wait_until("slot migrations are reversed", lambda: log_contains(server, "reversing slot migrations"), 60)
+        wait_until("slot relocations are reversed", lambda: log_contains(server, "reversing slot relocations"), 60)
         wait_until(
-            "slots migrate out of the full pool",
+            "slots relocate out of the full pool",
             lambda: int(re.search(r"(\d+) of 1024", decommission(server, "status"))[1]) > 800,
             90,
         )
-        assert_readable(s3, bucket, keys, "after the migration was reversed")
+        assert_readable(s3, bucket, keys, "after the relocation was reversed")

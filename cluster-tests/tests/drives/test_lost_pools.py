@@ -14,7 +14,7 @@ from harness.pools import (
     fill,
     start_rebalance,
     surviving_objects,
-    wait_for_migration,
+    wait_for_relocation,
 )
 
 
@@ -35,11 +35,11 @@ def test_weaker_pool_needs_a_flag_and_receives_objects_only_on_request():
         server.variables = PUBLIC_METRICS
         assert_equal(list(weak.iterdir()), [], "files on the rejected drive")
         server.flags = ["--allow-weaker-pool"]
-        wait_for_migration(server.start())
+        wait_for_relocation(server.start())
         assert ": 0 of 1024 slots, unused" in decommission(server, "status")
         assert not shard_files(weak)
         start_rebalance(server)
-        wait_for_migration(server)
+        wait_for_relocation(server)
         moved = admin_request(server, "GET", "rebalance/status")["pools"][0]["progress"]
 
         server.kill()
@@ -55,7 +55,7 @@ def test_weaker_pool_needs_a_flag_and_receives_objects_only_on_request():
         server.stop()
         server.add_pool(4)
         del server.drive_args[1]
-        wait_for_migration(server.start())
+        wait_for_relocation(server.start())
         assert_equal(
             decommission(server, "status").count("512 of 1024 slots, in use"), 2, "pools after the replacement"
         )
@@ -65,7 +65,7 @@ def test_weaker_pool_needs_a_flag_and_receives_objects_only_on_request():
 
 def test_invalid_pool_selection_fails_and_changes_nothing():
     with Server(pools=(2, 2), variables=PUBLIC_METRICS) as server:
-        wait_for_migration(server)
+        wait_for_relocation(server)
         with pytest.raises(AssertionError, match="no other pool"):
             decommission(server, "start", "0,1")
         assert_equal(decommission(server, "status").count("slots, in use"), 2, "pools in use")
@@ -112,7 +112,7 @@ def test_lost_pool_can_return_until_it_is_abandoned(pools, lost):
         with pytest.raises(AssertionError, match="was abandoned"):
             decommission(server, "cancel", lost)
         start_rebalance(server)
-        wait_for_migration(server)
+        wait_for_relocation(server)
         assert_bucket_contents(s3, bucket, kept, "with the abandoned drives back")
         assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key=gone)
         s3.head_bucket(Bucket=later)
@@ -124,10 +124,10 @@ def test_single_directory_grows_by_a_pool_whose_directories_do_not_exist():
         stored = fill(s3, bucket, 30)
         server.stop()
         server.drive_args.append(f"{server.home}/new{{1...2}}")
-        wait_for_migration(server.start())
+        wait_for_relocation(server.start())
         rebalanced = admin_request(server, "GET", "rebalance/status")["pools"][0]["progress"]["bytes"]
         decommission(server, "start", 0)
-        wait_for_migration(server)
+        wait_for_relocation(server)
         info = admin_request(server, "GET", "pools/status", query="pool=0")["decommissionInfo"]
         assert_equal(info["bytesDecommissioned"] + rebalanced, sum(map(len, stored.values())), "bytes moved")
         assert_equal(

@@ -20,7 +20,7 @@ from harness import (
     write_tree,
 )
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
-from harness.pools import SIZES, assert_bucket_contents, decommission, fill, start_rebalance, wait_for_migration
+from harness.pools import SIZES, assert_bucket_contents, decommission, fill, start_rebalance, wait_for_relocation
 
 
 def test_several_pools_form_one_namespace():
@@ -104,13 +104,13 @@ def test_added_pool_receives_its_share_under_load():
         with ThreadPoolExecutor() as pool:
             writers = [pool.submit(load, writer) for writer in range(4)]
             try:
-                wait_for_migration(server)
+                wait_for_relocation(server)
             finally:
                 stop.set()
             for writer in writers:
                 writer.result()
         stored |= written
-        assert_bucket_contents(s3, bucket, stored, "after the migration")
+        assert_bucket_contents(s3, bucket, stored, "after the relocation")
         if not shard_files(*new):
             raise AssertionError("the new pool has no shard files")
         wait_healed(server)
@@ -125,12 +125,12 @@ def test_rebalance_that_is_stopped_moves_nothing_until_it_is_started_again():
     with Server(pools=(4,), variables=PUBLIC_METRICS) as server:
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket)
-        # Open uploads keep their slots migrating.
+        # Open uploads keep their slots relocating.
         uploads = {str(key): s3.create_multipart_upload(Bucket=bucket, Key=str(key))["UploadId"] for key in range(40)}
         server.stop()
         server.add_pool(4)
         server.start()
-        wait_until("the slot migration starts", lambda: server.metric("sarsen_slots_moving") > 1)
+        wait_until("the slot relocation starts", lambda: server.metric("sarsen_slots_moving") > 1)
         assert_equal(
             server.signed_request("POST", "/minio/admin/v3/rebalance/stop")[0], 200, "status of rebalance/stop"
         )
@@ -149,11 +149,11 @@ def test_rebalance_that_is_stopped_moves_nothing_until_it_is_started_again():
                 b"Stopped" in server.signed_request("GET", "/minio/admin/v3/rebalance/status")[2],
             ),
             (left, True),
-            "migrating slots and status while the rebalance is stopped",
+            "relocating slots and status while the rebalance is stopped",
         )
         start_rebalance(server)
-        wait_for_migration(server)
-        assert_bucket_contents(s3, bucket, stored, "after the migration")
+        wait_for_relocation(server)
+        assert_bucket_contents(s3, bucket, stored, "after the relocation")
 
 
 def test_pool_is_decommissioned_under_load():
@@ -186,8 +186,8 @@ def test_pool_is_decommissioned_under_load():
             Bucket=bucket, Key="parts", UploadId=upload, MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": tag}]}
         )
         stored["parts"] = part
-        assert_bucket_contents(s3, bucket, stored, "during the migration")
-        wait_for_migration(server)
+        assert_bucket_contents(s3, bucket, stored, "during the relocation")
+        wait_for_relocation(server)
         assert_equal(
             "empty" in decommission(server, "status").splitlines()[0], True, "the pool is empty after the decommission"
         )
@@ -218,4 +218,4 @@ def test_decommission_names_the_dead_drive_that_it_waits_for():
         )
         dead.mkdir()
         wait_until("the pool is empty", lambda: decommission(server, "status").splitlines()[0].endswith("empty"), 120)
-        assert_bucket_contents(s3, bucket, stored, "after the migration")
+        assert_bucket_contents(s3, bucket, stored, "after the relocation")

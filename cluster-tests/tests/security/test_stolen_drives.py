@@ -6,7 +6,7 @@ import sys
 from harness import KIB, MIB, ROOT, Server, assert_equal, body, wait_until
 from harness.encryption import assert_not_on_disk, assert_start_fails
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
-from harness.pools import assert_bucket_contents, decommission, fill, wait_for_migration
+from harness.pools import assert_bucket_contents, decommission, fill, wait_for_relocation
 
 SHARE = "sarsen.share"
 
@@ -134,7 +134,7 @@ def test_secret_shares_move_to_the_remaining_pool_after_a_decommission():
         )
         decommission(server, "start", 0)
         wait_until("the pool is empty", lambda: "empty" in decommission(server, "status").splitlines()[0], 120)
-        wait_for_migration(server)
+        wait_for_relocation(server)
         server.stop()
         del server.drive_args[0]
         assert_equal(

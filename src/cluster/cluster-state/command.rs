@@ -18,7 +18,7 @@ use crate::jobs::JobsChange;
 use crate::keys::KeysChange;
 use crate::limits::{Limits, Principal};
 use crate::node_ca::NodeCa;
-use crate::pools::MigrationStats;
+use crate::pools::RelocationStats;
 use crate::settings::SettingsChange;
 use crate::sites::SiteChange;
 use crate::state::PositionedDrive;
@@ -368,7 +368,7 @@ pub enum PoolChange {
     },
     /// Requests that slots are reassigned according to the space of the pools.
     Rebalance,
-    /// Pauses migration until the next expansion, drain or rebalance request.
+    /// Pauses relocation until the next expansion, drain or rebalance request.
     Stop,
     /// Records the layout with which all nodes were started. Decommissioned pools that it omits are
     /// removed; if one is configured again, it is added as a new pool.
@@ -378,16 +378,16 @@ pub enum PoolChange {
         /// The configured pools.
         pools: BTreeSet<u16>,
     },
-    /// Assigns slots to other pools and starts migrating their keys. The lease of each slot gets a
+    /// Assigns slots to other pools and starts relocating their keys. The lease of each slot gets a
     /// new epoch.
-    StartMigration {
+    StartRelocation {
         /// Pairs of slot and destination pool.
         slots: Vec<(u16, u16)>,
         /// Whether these assignments complete the rebalance.
         balanced: bool,
     },
-    /// Finishes the migration of slots whose leaseholders found no keys left in the source pool.
-    FinishMigration {
+    /// Finishes the relocation of slots whose leaseholders found no keys left in the source pool.
+    FinishRelocation {
         /// Pairs of slot and the lease epoch under which it was checked. Outdated epochs are
         /// ignored.
         slots: Vec<(u16, u64)>,
@@ -404,7 +404,7 @@ pub enum PoolChange {
         /// The source pool.
         pool: u16,
         /// The amounts, and the period that they cover.
-        moved: MigrationStats,
+        moved: RelocationStats,
     },
 }
 

@@ -75,8 +75,8 @@ impl Command {
                 | PoolChange::Rebalance
                 | PoolChange::Stop
                 | PoolChange::SetLayout { .. }
-                | PoolChange::StartMigration { .. }
-                | PoolChange::FinishMigration { .. }
+                | PoolChange::StartRelocation { .. }
+                | PoolChange::FinishRelocation { .. }
                 | PoolChange::Abandon { .. }
                 | PoolChange::Progress { .. },
             )

@@ -111,7 +111,7 @@ pub use limits::{ANONYMOUS_PRINCIPAL, Limit, LimitExceeded, Limits, Principal, R
 pub use mirror::{PositionStore, RaftPosition, can_read_records, without_failed_pools};
 pub use node_ca::{CaPhase, CaVersion, NodeCa};
 pub use policy_text::PolicyText;
-pub use pools::{MigrationStats, Pools, Transfer};
+pub use pools::{Pools, RelocationStats, Transfer};
 pub use raft::SnapshotStats;
 pub use record_cipher::StateCipher;
 pub use recovery::{LocalRaftState, RecoveryCheckError, query_raft_status};

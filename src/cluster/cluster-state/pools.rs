@@ -1,4 +1,4 @@
-//! Ownership of slots by pools, and migration between pools (decision 0010).
+//! Ownership of slots by pools, and relocation between pools (decision 0010).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +13,15 @@ use crate::state::{PositionedDrive, State};
 pub struct Pools {
     /// The owning pool of each slot. Empty if the first pool owns all slots.
     pub slot_owners: Vec<u16>,
-    /// The source pool of each slot that is being migrated.
-    pub migrations: BTreeMap<u16, u16>,
+    /// The source pool of each slot that is being relocated.
+    pub relocations: BTreeMap<u16, u16>,
     /// The pools that are being decommissioned, or have been.
     pub drained: BTreeSet<u16>,
     /// When each decommission started, in Unix milliseconds. Informational only.
     pub drained_since_ms: BTreeMap<u16, u64>,
     /// Whether slots must be reassigned.
     pub needs_rebalance: bool,
-    /// Whether an operator paused migration.
+    /// Whether an operator paused relocation.
     pub stopped: bool,
     /// Pools that an operator asked to fill. They may receive slots from stronger pools until the
     /// slots are balanced.
@@ -40,12 +40,12 @@ pub struct Transfer {
     /// Slots that have started to leave the pool.
     pub slots: u64,
     /// The sum of all reports. A node that crashes loses its last few seconds.
-    pub moved: MigrationStats,
+    pub moved: RelocationStats,
 }
 
 /// What was moved out of a pool during a period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Default)]
-pub struct MigrationStats {
+pub struct RelocationStats {
     /// Keys.
     pub objects: u64,
     /// Their versions, including delete markers.
@@ -58,7 +58,7 @@ pub struct MigrationStats {
     pub until_ms: u64,
 }
 
-impl MigrationStats {
+impl RelocationStats {
     /// Returns the length of the period.
     pub fn elapsed_ms(&self) -> u64 {
         self.until_ms.saturating_sub(self.from_ms)
@@ -80,7 +80,7 @@ impl Pools {
 
     /// Counts the slots whose keys are moving out of a pool.
     pub fn slots_leaving(&self, pool: u16) -> usize {
-        self.migrations
+        self.relocations
             .values()
             .filter(|from| **from == pool)
             .count()
@@ -103,7 +103,7 @@ impl Pools {
         }
     }
 
-    pub(crate) fn record_progress(&mut self, pool: u16, report: MigrationStats) {
+    pub(crate) fn record_progress(&mut self, pool: u16, report: RelocationStats) {
         let sum = &mut self.transfers.entry(pool).or_default().moved;
         if sum.objects == 0 {
             sum.from_ms = report.from_ms;
@@ -114,7 +114,7 @@ impl Pools {
         sum.bytes = sum.bytes.saturating_add(report.bytes);
     }
 
-    /// Starts or cancels a decommission. Returns the slots whose migration a cancellation reversed.
+    /// Starts or cancels a decommission. Returns the slots whose relocation a cancellation reversed.
     pub(crate) fn drain(
         &mut self,
         known: &BTreeSet<u16>,
@@ -130,7 +130,7 @@ impl Pools {
             return Err(CommandError::PoolAbandoned);
         }
         if self.drained.contains(&pool) != drain {
-            let (slots, moved) = (self.slots_leaving(pool) as u64, MigrationStats::default());
+            let (slots, moved) = (self.slots_leaving(pool) as u64, RelocationStats::default());
             self.transfers.insert(pool, Transfer { slots, moved });
         }
         if drain {
@@ -140,15 +140,15 @@ impl Pools {
         if !self.drained.remove(&pool) {
             return Ok(Vec::new());
         }
-        let leaving = self.migrations.iter().filter(|(_, from)| **from == pool);
+        let leaving = self.relocations.iter().filter(|(_, from)| **from == pool);
         let leaving: Vec<(u16, u16)> = leaving.map(|(slot, _)| (*slot, pool)).collect();
         self.needs_rebalance = true;
         self.requested.insert(pool);
-        Ok(self.start_migrations(&leaving, false))
+        Ok(self.start_relocations(&leaving, false))
     }
 
-    /// Whether migration is paused. An unfinished decommission overrides a pause.
-    pub fn is_migration_paused(&self) -> bool {
+    /// Whether relocation is paused. An unfinished decommission overrides a pause.
+    pub fn is_relocation_paused(&self) -> bool {
         self.stopped
             && self
                 .drained
@@ -160,7 +160,7 @@ impl Pools {
     pub fn is_decommissioned(&self, pool: u16) -> bool {
         let owns_slots =
             self.slot_owners.contains(&pool) || self.slot_owners.is_empty() && pool == 0;
-        let has_keys = owns_slots || self.migrations.values().any(|from| *from == pool);
+        let has_keys = owns_slots || self.relocations.values().any(|from| *from == pool);
         self.drained.contains(&pool) && !has_keys
     }
 
@@ -173,11 +173,11 @@ impl Pools {
 
     /// Assigns slots to new pools, and returns the slots that changed.
     ///
-    /// A slot that is already migrating can only return to its source. Drained destinations are
+    /// A slot that is already relocating can only return to its source. Drained destinations are
     /// skipped, because the plan may predate the drain.
-    pub(crate) fn start_migrations(&mut self, slots: &[(u16, u16)], balanced: bool) -> Vec<u16> {
+    pub(crate) fn start_relocations(&mut self, slots: &[(u16, u16)], balanced: bool) -> Vec<u16> {
         self.slot_owners.resize(usize::from(Slot::COUNT), 0);
-        if self.migrations.is_empty() && !slots.is_empty() {
+        if self.relocations.is_empty() && !slots.is_empty() {
             self.transfers.retain(|pool, _| self.drained.contains(pool));
         }
         let mut started = Vec::new();
@@ -185,13 +185,13 @@ impl Pools {
             let Some(owner) = self.slot_owners.get_mut(usize::from(*slot)) else {
                 continue;
             };
-            let from = self.migrations.get(slot);
+            let from = self.relocations.get(slot);
             if owner == pool || self.drained.contains(pool) || from.is_some_and(|from| from != pool)
             {
                 continue;
             }
             self.transfers.entry(*owner).or_default().slots += 1;
-            self.migrations
+            self.relocations
                 .insert(*slot, std::mem::replace(owner, *pool));
             started.push(*slot);
         }
@@ -202,8 +202,8 @@ impl Pools {
         started
     }
 
-    /// Marks every slot as migrating, so that lookups search both pools. This is for a restored
-    /// state, which may have missed migrations.
+    /// Marks every slot as relocating, so that lookups search both pools. This is for a restored
+    /// state, which may have missed relocations.
     ///
     /// Returns `false` and changes nothing if there are more than two pools, because a slot can
     /// have only one source.
@@ -214,13 +214,13 @@ impl Pools {
         };
         self.slot_owners.resize(usize::from(Slot::COUNT), *first);
         let other = |owner: &u16| if owner == first { *last } else { *first };
-        self.migrations = (0..).zip(self.slot_owners.iter().map(other)).collect();
+        self.relocations = (0..).zip(self.slot_owners.iter().map(other)).collect();
         true
     }
 
-    pub(crate) fn finish_migrations(&mut self, slots: impl Iterator<Item = u16>) {
+    pub(crate) fn finish_relocations(&mut self, slots: impl Iterator<Item = u16>) {
         for slot in slots {
-            self.migrations.remove(&slot);
+            self.relocations.remove(&slot);
         }
     }
 }
@@ -255,8 +255,8 @@ impl State {
         let mut successors = successors.iter().copied().cycle();
         let mut reassigned = Vec::new();
         for (slot, owner) in (0..).zip(&mut pools.slot_owners) {
-            if *owner == pool || pools.migrations.get(&slot) == Some(&pool) {
-                let source = pools.migrations.remove(&slot);
+            if *owner == pool || pools.relocations.get(&slot) == Some(&pool) {
+                let source = pools.relocations.remove(&slot);
                 if *owner == pool {
                     *owner = source.or_else(|| successors.next()).unwrap_or(pool);
                 }
@@ -300,20 +300,20 @@ mod tests {
     use crate::command::{Command, PoolChange};
 
     #[test]
-    fn migrating_slot_can_only_finish_or_reverse() {
+    fn relocating_slot_can_only_finish_or_reverse() {
         let mut pools = Pools::default();
         assert_eq!(
-            pools.start_migrations(&[(3, 1), (4, 0), (5, 1), (9_999, 1)], true),
+            pools.start_relocations(&[(3, 1), (4, 0), (5, 1), (9_999, 1)], true),
             [3, 5]
         );
         assert_eq!((pools.slot_owners[3], pools.slot_owners[4]), (1, 0));
-        assert_eq!(pools.migrations, BTreeMap::from([(3, 0), (5, 0)]));
-        assert!(pools.start_migrations(&[(3, 2), (3, 1)], true).is_empty());
-        assert_eq!(pools.start_migrations(&[(3, 0)], true), [3]);
-        assert_eq!(pools.migrations, BTreeMap::from([(3, 1), (5, 0)]));
-        pools.finish_migrations([3, 5].into_iter());
-        assert_eq!(pools.start_migrations(&[(5, 2)], true), [5]);
-        assert_eq!(pools.migrations, BTreeMap::from([(5, 1)]));
+        assert_eq!(pools.relocations, BTreeMap::from([(3, 0), (5, 0)]));
+        assert!(pools.start_relocations(&[(3, 2), (3, 1)], true).is_empty());
+        assert_eq!(pools.start_relocations(&[(3, 0)], true), [3]);
+        assert_eq!(pools.relocations, BTreeMap::from([(3, 1), (5, 0)]));
+        pools.finish_relocations([3, 5].into_iter());
+        assert_eq!(pools.start_relocations(&[(5, 2)], true), [5]);
+        assert_eq!(pools.relocations, BTreeMap::from([(5, 1)]));
     }
 
     #[test]
@@ -341,10 +341,10 @@ mod tests {
                 },
             );
         }
-        // Pool 0 is not empty while its slots are migrating.
+        // Pool 0 is not empty while its slots are relocating.
         let slots = (0..Slot::COUNT).map(|slot| (slot, 3)).collect();
         let balanced = true;
-        apply(3, PoolChange::StartMigration { slots, balanced });
+        apply(3, PoolChange::StartRelocation { slots, balanced });
         let pools = BTreeSet::from([1]);
         let layout = "{}".to_owned();
         apply(4, PoolChange::SetLayout { layout, pools });
@@ -404,12 +404,12 @@ mod tests {
             .unwrap();
         // Slots in, entering, leaving and bypassing pool 1.
         state.pools.slot_owners = vec![1, 1, 0, 2];
-        state.pools.migrations = [(1, 0), (2, 1), (3, 0)].into();
+        state.pools.relocations = [(1, 0), (2, 1), (3, 0)].into();
         let (pool, successors) = (1, vec![2]);
         let abandon = Command::Pools(PoolChange::Abandon { pool, successors });
         state.apply(3, &abandon).unwrap();
         assert_eq!(state.pools.slot_owners[..4], [2, 0, 0, 2]);
-        assert_eq!(state.pools.migrations, [(3, 0)].into());
+        assert_eq!(state.pools.relocations, [(3, 0)].into());
         assert!(
             state.leases[..3]
                 .iter()
@@ -435,9 +435,9 @@ mod tests {
     #[test]
     fn plan_made_before_drain_neither_fills_pool_nor_ends_rebalance() {
         let mut pools = Pools::default();
-        pools.start_migrations(&[(1, 1)], true);
+        pools.start_relocations(&[(1, 1)], true);
         pools.drain(&BTreeSet::from([0, 1]), 1, true).unwrap();
-        assert!(pools.start_migrations(&[(2, 1)], true).is_empty());
+        assert!(pools.start_relocations(&[(2, 1)], true).is_empty());
         assert!(pools.needs_rebalance);
     }
 
@@ -454,11 +454,11 @@ mod tests {
         );
         assert_eq!(pools.drain(&known, 1, true), Ok(vec![]));
         assert_eq!(pools.drain(&known, 2, true), Err(CommandError::NoOtherPool));
-        pools.start_migrations(&[(7, 2), (8, 2), (9, 2)], true);
+        pools.start_relocations(&[(7, 2), (8, 2), (9, 2)], true);
         assert_eq!(
             pools.drain(&known, 0, false),
             Ok(vec![7, 8, 9]),
-            "cancelling must reverse the migrations"
+            "cancelling must reverse the relocations"
         );
         assert!(pools.needs_rebalance && pools.slot_owners[7..10] == [0; 3]);
         assert_eq!(pools.drain(&known, 2, true), Ok(vec![]));

@@ -120,7 +120,7 @@ pub struct State {
     pub buckets: IndexedMap<Bucket>,
     /// The leases, indexed by slot. Empty before the first grant.
     pub leases: Vec<Lease>,
-    /// Slot ownership and migrations between pools.
+    /// Slot ownership and relocations between pools.
     pub pools: Pools,
     /// Users, groups and policies.
     pub identities: Shared<Identities>,
@@ -340,18 +340,18 @@ impl State {
                 self.pools.stopped = false;
                 self.renew_leases(epoch, &reversed);
             }
-            PoolChange::StartMigration { slots, balanced } => {
-                let started = self.pools.start_migrations(slots, *balanced);
+            PoolChange::StartRelocation { slots, balanced } => {
+                let started = self.pools.start_relocations(slots, *balanced);
                 self.renew_leases(epoch, &started);
             }
-            PoolChange::FinishMigration { slots } => {
+            PoolChange::FinishRelocation { slots } => {
                 let is_current = |(slot, grant_epoch): &&(u16, u64)| {
                     let lease = self.leases.get(usize::from(*slot));
                     lease.is_some_and(|lease| lease.grant_epoch == *grant_epoch)
                 };
                 let finished = slots.iter().filter(is_current);
                 self.pools
-                    .finish_migrations(finished.map(|(slot, _)| *slot));
+                    .finish_relocations(finished.map(|(slot, _)| *slot));
             }
             PoolChange::Rebalance => {
                 (self.pools.needs_rebalance, self.pools.stopped) = (true, false);

@@ -27,7 +27,7 @@ impl VersionMac {
 
     /// Computes the MAC of a version.
     ///
-    /// It covers nothing that is changed by heal, pool migration, tagging or a re-wrap.
+    /// It covers nothing that is changed by heal, pool relocation, tagging or a re-wrap.
     pub fn compute(
         &self,
         header: &RecordHeader,

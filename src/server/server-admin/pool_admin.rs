@@ -105,7 +105,7 @@ fn describe_loss(node: &LocalNode, pool: u16, snapshot: &UsageSnapshot) -> Strin
             ));
         }
     }
-    if !state.pools.migrations.is_empty() {
+    if !state.pools.relocations.is_empty() {
         let note = "A move is unfinished: objects that are in another pool now are kept.";
         lines.push(note.to_owned());
     }
@@ -184,7 +184,7 @@ fn describe_transfer(node: &LocalNode, pools: &Pools, pool: u16) -> Option<Strin
 /// Extrapolates the rate of a running transfer out of a pool, assuming equally full slots.
 pub(crate) fn estimate_time_left(node: &LocalNode, pool: u16) -> Option<Duration> {
     let state = node.cluster_state.view();
-    let is_running = state.pools.slots_leaving(pool) > 0 && !state.pools.is_migration_paused();
+    let is_running = state.pools.slots_leaving(pool) > 0 && !state.pools.is_relocation_paused();
     let transfer = state.pools.transfers.get(&pool).filter(|_| is_running)?;
     let slot_bytes = node.usage.borrow().total_bytes() / u64::from(Slot::COUNT);
     let (total, moved) = (slot_bytes.saturating_mul(transfer.slots), transfer.moved);

@@ -515,7 +515,7 @@ impl MonitoredNode for LocalNode {
             guardrails: self.iam.guardrails(),
             lock_denials: self.store.counters().lock_denials(),
             governance_bypasses: self.store.counters().governance_bypasses(),
-            slots_moving: state.pools.migrations.len() + usize::from(state.pools.needs_rebalance),
+            slots_moving: state.pools.relocations.len() + usize::from(state.pools.needs_rebalance),
             is_leader: self.cluster_state.is_leader(),
             staleness_secs: self.cluster_state.staleness().as_secs(),
             root_mismatch: mismatch_reason(self, &state).is_some(),

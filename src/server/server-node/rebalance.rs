@@ -38,12 +38,12 @@ fn active_capacities(
     pool_capacities(topology, drives, stored)
 }
 
-/// Estimates the object bytes in a pool, assuming equally large slots. A migrating slot counts
+/// Estimates the object bytes in a pool, assuming equally large slots. A relocating slot counts
 /// toward its source.
 fn estimate_stored_bytes(pool: u16, pools: &Pools, usage: &UsageSnapshot) -> u64 {
     let owner = |slot: u16| {
         pools
-            .migrations
+            .relocations
             .get(&slot)
             .or(pools.slot_owners.get(usize::from(slot)))
     };
@@ -133,7 +133,7 @@ pub fn run(
                 tracing::debug!(%error, "failed to record which pools hold the cluster state");
             }
             let state = cluster_state.view();
-            if state.pools.is_migration_paused() {
+            if state.pools.is_relocation_paused() {
                 continue;
             }
             if (state.pools.needs_rebalance || !state.pools.slot_owners.is_empty())
@@ -233,7 +233,7 @@ impl<'a> MovePolicy<'a> {
             )
         };
         let mut fallbacks: BTreeMap<u16, _> = pools.drained.iter().map(fallback).collect();
-        let moving: Vec<Slot> = pools.migrations.keys().copied().map(Slot::new).collect();
+        let moving: Vec<Slot> = pools.relocations.keys().copied().map(Slot::new).collect();
         let ideal = placement::plan_slot_moves(&pools.slot_owners, &moving, &space_for(&owners));
         let allowed = |(slot, to): (Slot, u16)| {
             let from = pools.slot_owners.get(slot.index()).copied().unwrap_or(0);
@@ -252,10 +252,10 @@ fn log_failure(result: Result<(), ProposeError>) {
     }
 }
 
-/// Returns the slot and source pool of each migration whose target is nearly full or draining, and
+/// Returns the slot and source pool of each relocation whose target is nearly full or draining, and
 /// whose source has space.
 ///
-/// Such a migration might never finish, and its slot accepts no new keys meanwhile. Slots in
+/// Such a relocation might never finish, and its slot accepts no new keys meanwhile. Slots in
 /// `reversed` are not reversed again for lack of space, so that they cannot oscillate between two
 /// full pools.
 fn moves_to_reverse(
@@ -277,7 +277,7 @@ fn moves_to_reverse(
             .is_some_and(is_closed)
             && capacity(*from).is_some_and(has_headroom)
     };
-    let moves = pools.migrations.iter().map(|(slot, from)| (*slot, *from));
+    let moves = pools.relocations.iter().map(|(slot, from)| (*slot, *from));
     moves.filter(should_reverse).collect()
 }
 
@@ -297,7 +297,7 @@ async fn reassign_slots(
     reversed: &mut BTreeSet<u16>,
 ) -> Result<(), ProposeError> {
     let pools = policy.pools;
-    reversed.retain(|slot| pools.migrations.contains_key(slot));
+    reversed.retain(|slot| pools.relocations.contains_key(slot));
     let (mut slots, balanced) = (moves_to_reverse(pools, capacities, reversed), false);
     slots.retain(|(slot, source)| {
         let owner = pools.slot_owners.get(usize::from(*slot));
@@ -306,16 +306,16 @@ async fn reassign_slots(
     if !slots.is_empty() {
         tracing::warn!(
             slots = slots.len(),
-            "reversing slot migrations: the target pool is full or being decommissioned"
+            "reversing slot relocations: the target pool is full or being decommissioned"
         );
         let mut newly_reversed = slots.iter().map(|(slot, _)| *slot).collect();
-        let change = PoolChange::StartMigration { slots, balanced };
+        let change = PoolChange::StartRelocation { slots, balanced };
         cluster_state.propose(Command::Pools(change)).await?;
         reversed.append(&mut newly_reversed);
         return Ok(());
     }
     if !(pools.needs_rebalance
-        || capacities.iter().any(is_nearly_full) && pools.migrations.is_empty())
+        || capacities.iter().any(is_nearly_full) && pools.relocations.is_empty())
     {
         return Ok(());
     }
@@ -327,12 +327,12 @@ async fn reassign_slots(
         return Ok(());
     }
     let count = slots.len();
-    // Slots that are migrating now are planned again once they arrive.
-    let balanced = pools.migrations.is_empty() && deferred.is_empty();
+    // Slots that are relocating now are planned again once they arrive.
+    let balanced = pools.relocations.is_empty() && deferred.is_empty();
     if count > 0 || balanced && !pools.has_slots_in_draining_pool() {
-        let change = PoolChange::StartMigration { slots, balanced };
+        let change = PoolChange::StartRelocation { slots, balanced };
         cluster_state.propose(Command::Pools(change)).await?;
-        tracing::info!(slots = count, "migrating slots to other pools");
+        tracing::info!(slots = count, "relocating slots to other pools");
     }
     Ok(())
 }
@@ -368,7 +368,7 @@ mod tests {
     fn reverses_move_only_if_source_has_headroom() {
         let pools = Pools {
             slot_owners: vec![1, 2, 1],
-            migrations: BTreeMap::from([(0, 0), (1, 0)]),
+            relocations: BTreeMap::from([(0, 0), (1, 0)]),
             drained: [2].into(),
             ..Pools::default()
         };

@@ -77,9 +77,9 @@ impl LogBuffer {
 const TRACE_KINDS: [(&str, Option<TraceKind>); 10] = [
     ("kms", Some(TraceKind::Kms)),
     ("maintenance::rewrap", Some(TraceKind::Kms)),
-    ("maintenance::migration", Some(TraceKind::Rebalance)),
-    ("store::migration", Some(TraceKind::Rebalance)),
-    ("store::store::migrator", Some(TraceKind::Rebalance)),
+    ("maintenance::relocation", Some(TraceKind::Rebalance)),
+    ("store::relocation", Some(TraceKind::Rebalance)),
+    ("store::store::relocator", Some(TraceKind::Rebalance)),
     ("server_node::rebalance", Some(TraceKind::Rebalance)),
     ("server_node::drives::activation", Some(TraceKind::Healing)),
     ("server_node::rebuild", Some(TraceKind::Healing)),

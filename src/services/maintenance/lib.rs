@@ -3,7 +3,7 @@
 //! - **Healing.** Keys that reads and writes report as damaged (hints) are healed immediately. The
 //!   heal scan finds what hints miss, and the scrub periodically verifies every shard.
 //! - **Expiry** of objects by lifecycle rules, and of abandoned multipart uploads.
-//! - **Coordination** between the store and the cluster state: leases, pool migration, bucket
+//! - **Coordination** between the store and the cluster state: leases, pool relocation, bucket
 //!   deletion and key re-wraps.
 //!
 //! Everything that walks stored keys is a [`Job`] of the node's [`JobRunner`].
@@ -40,7 +40,7 @@ mod lease_allocator;
 mod lease_renewal;
 mod lifecycle_scan;
 mod lifecycle_source;
-mod migration;
+mod relocation;
 mod rewrap;
 mod runner;
 mod scrub;
@@ -60,7 +60,7 @@ pub use lease_allocator::run_lease_allocator;
 pub use lease_renewal::renew_leases;
 pub use lifecycle_scan::run_lifecycle;
 pub use lifecycle_source::{ClusterLifecycle, IsUnreplicated, LifecycleAudit};
-pub use migration::{run_migration, slot_owners};
+pub use relocation::{run_relocation, slot_owners};
 pub use rewrap::{Rewrapper, fail_mismatched_rewraps};
 pub use runner::checkpoint::LocalCheckpoint;
 pub use runner::{Extent, Job, JobError, JobRunner, Progress, Step};

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 use types::{Epoch, NodeId, Slot, StartId};
 
-use crate::migration::slot_owners;
+use crate::relocation::slot_owners;
 
 /// How often to check for leases that drives have rejected.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);

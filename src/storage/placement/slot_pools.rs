@@ -69,8 +69,8 @@ pub fn assign_pools(weights: &[u64]) -> Vec<u16> {
 
 /// Returns the fewest `(slot, new pool)` moves that make slot counts proportional to `weights`.
 ///
-/// `owners` is the current pool of each slot. Slots in `migrating` are not moved.
-pub fn plan_slot_moves(owners: &[u16], migrating: &[Slot], weights: &[u64]) -> Vec<(Slot, u16)> {
+/// `owners` is the current pool of each slot. Slots in `relocating` are not moved.
+pub fn plan_slot_moves(owners: &[u16], relocating: &[Slot], weights: &[u64]) -> Vec<(Slot, u16)> {
     let owner = |slot: &Slot| owners.get(slot.index()).copied().unwrap_or(0);
     let slots = || (0..Slot::COUNT).map(Slot::new);
     let mut deficit = vec![0i32; weights.len()];
@@ -95,7 +95,7 @@ pub fn plan_slot_moves(owners: &[u16], migrating: &[Slot], weights: &[u64]) -> V
     let surplus: Vec<i32> = deficit.iter().map(|deficit| (-deficit).max(0)).collect();
     let mut credit = vec![0i32; weights.len()];
     let mut moves = Vec::new();
-    for slot in slots().filter(|slot| !migrating.contains(slot)) {
+    for slot in slots().filter(|slot| !relocating.contains(slot)) {
         let pool = usize::from(owner(&slot));
         let (Some(credit), Some(owned), Some(surplus)) =
             (credit.get_mut(pool), owned.get(pool), surplus.get(pool))

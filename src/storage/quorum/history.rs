@@ -108,7 +108,7 @@ pub(crate) fn classify(records: &[MergedRecord]) -> Vec<CommitState> {
         let (Some(record), Some(state)) = (records.get(index), states.get_mut(index)) else {
             continue;
         };
-        // `prev` refers only to the record that created a version. If the key has migrated from
+        // `prev` refers only to the record that created a version. If the key has relocated from
         // another set, an unrelated later record can have the same sequence number.
         let is_predecessor = record.header.created_seq == record.header.seq
             && predecessors.contains(&record.header.seq);

@@ -56,19 +56,19 @@ pub enum ProtocolRule {
     QueueFollowsRecord,
     /// A rebuilding drive receives the pending queue entries before it votes.
     QueueRebuildsBeforeVoting,
-    /// The migration of a slot moves its queue entries before it finishes.
+    /// The relocation of a slot moves its queue entries before it finishes.
     QueueMovesWithSlot,
     /// A listing rejects a page from a drive that was replaced after the listing started.
     ListOnlyVotingDrives,
-    /// A migrating key is recommitted in the source set before its complete copy is deleted.
+    /// A relocating key is recommitted in the source set before its complete copy is deleted.
     RecommitBeforeCopyRollback,
-    /// A reversed migration also deletes the copies that only unread drives may have.
+    /// A reversed relocation also deletes the copies that only unread drives may have.
     PurgeHiddenCopies,
     /// Hidden and visible copies are deleted in one pass, oldest first.
     PurgeOldestFirst,
-    /// The two sets of a migrating key never give it the same sequence number.
+    /// The two sets of a relocating key never give it the same sequence number.
     SequencePastOtherSet,
-    /// A migrating key is reported absent only by a lookup that follows raising its fences.
+    /// A relocating key is reported absent only by a lookup that follows raising its fences.
     LookupAfterFencing,
 }
 

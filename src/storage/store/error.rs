@@ -143,13 +143,13 @@ pub enum Cause {
     NoSuchSet,
     /// The request was prepared for the key's previous pool.
     #[error("the key has moved to another pool")]
-    KeyMigrated,
-    /// A pool migration kept the operation from getting a consistent result.
-    #[error("keys are being migrated between pools")]
-    MigrationInProgress,
-    /// Migrating now would drop some of the remaining shards of a lost version.
+    KeyRelocated,
+    /// A pool relocation kept the operation from getting a consistent result.
+    #[error("keys are being relocated between pools")]
+    RelocationInProgress,
+    /// Relocating now would drop some of the remaining shards of a lost version.
     #[error("cannot move an unrecoverable version until all drives of its new set accept writes")]
-    MigrationNeedsAllDrives,
+    RelocationNeedsAllDrives,
     /// The node's command line lacks a pool that owns slots.
     #[error("this node was started without a pool that is in use")]
     PoolNotConfigured,

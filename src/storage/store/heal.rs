@@ -613,10 +613,10 @@ impl HealTarget<'_> {
         report: &mut KeyHealReport,
     ) -> bool {
         // Parts are left to the upload's cleanup, because an object may reference their files.
-        // Migrating keys keep their tombstones: a listing that scanned one set too early must see
+        // Relocating keys keep their tombstones: a listing that scanned one set too early must see
         // that the key has left the other.
-        let is_migrating = self.set.migrating_slots.read().contains(self.key_ref.slot);
-        if self.key_ref.record_key.space() != KeySpace::Parts && !is_migrating {
+        let is_relocating = self.set.relocating_slots.read().contains(self.key_ref.slot);
+        if self.key_ref.record_key.space() != KeySpace::Parts && !is_relocating {
             let all: Vec<usize> = (0..self.set.len()).collect();
             let collectable = quorum::collectable_tombstones(votes, &history.versions, lease.epoch);
             for batch in collectable.chunks(TOMBSTONE_BATCH_LEN) {

@@ -1,4 +1,4 @@
-//! The erasure-coded object store: objects, versions, multipart uploads, heal and pool migration.
+//! The erasure-coded object store: objects, versions, multipart uploads, heal and pool relocation.
 //!
 //! Any node encodes and stages the shards of a write. The leaseholder of the key's slot then checks
 //! the preconditions, assigns a sequence number and commits the record to the drives. The `quorum`
@@ -25,8 +25,8 @@
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Migrator`], [`Expirer`], [`Queue`]; routing |
-//! | `migration` | Ownership and relocation of a key that has two sets |
+//! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Relocator`], [`Expirer`], [`Queue`]; routing |
+//! | `relocation` | Ownership and relocation of a key that has two sets |
 //! | `heal` | Repair of a key, heal scans and damage resolution |
 //! | `queue` | Loading, delivery, repair and relocation of queue entries |
 //! | `pools` | The pool of each slot, and the sets of each pool |
@@ -79,13 +79,13 @@ pub mod fuzz;
 mod heal;
 mod list;
 mod metadata_update;
-mod migration;
 mod multipart;
 mod object;
 mod pools;
 mod protocol;
 mod queue;
 mod record;
+mod relocation;
 mod set;
 mod shards;
 mod store;
@@ -131,7 +131,7 @@ pub use store::drives::DriveInspection;
 pub use store::expirer::{DueAction, DueKey, Expirer, ExpiryPage, ExpiryScan, ScanPosition};
 pub use store::forward::IncomingRequest;
 pub use store::healer::Healer;
-pub use store::migrator::{MigrationPass, MigrationPassStats, Migrator};
 pub use store::multipart::Multipart;
 pub use store::multipart::listing::{AbortedPage, ListedUpload, UploadsPage, UploadsRequest};
 pub use store::queue::Queue;
+pub use store::relocator::{RelocationPass, RelocationPassStats, Relocator};

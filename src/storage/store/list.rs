@@ -80,7 +80,7 @@ pub(crate) trait ListView {
         loc: &KeyLocation,
     ) -> impl Future<Output = Result<Option<Self::Item>, Error>> + Send;
 
-    /// Combines the results for a migrating key that two sets have.
+    /// Combines the results for a relocating key that two sets have.
     fn merge(one: Self::Item, other: Self::Item) -> Self::Item;
 }
 
@@ -185,11 +185,11 @@ struct SetListing<V: ListView> {
 #[derive(Clone)]
 pub(crate) struct KeyLocator {
     pub(crate) slot_of: Arc<dyn Fn(&ObjectKey) -> Slot + Send + Sync>,
-    /// Returns the source and target sets of a migrating key. `None` if no slot is migrating.
-    pub(crate) migration_sets: Option<Arc<MigrationSetsFn>>,
+    /// Returns the source and target sets of a relocating key. `None` if no slot is relocating.
+    pub(crate) relocation_sets: Option<Arc<RelocationSetsFn>>,
 }
 
-pub(crate) type MigrationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>; 2]> + Send + Sync;
+pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>; 2]> + Send + Sync;
 
 impl<V: ListView> SetListing<V> {
     async fn start(
@@ -219,11 +219,11 @@ impl<V: ListView> SetListing<V> {
                 }
             };
             let item = match item {
-                // A migration removes the current version last, so the other set need not be read.
+                // A relocation removes the current version last, so the other set need not be read.
                 Some(item) if V::SELECTOR == VersionSelector::Latest => Some(item),
                 local => {
-                    let migrated = self.read_migrating_key(request, &entry.key).await?;
-                    local.into_iter().chain(migrated).reduce(V::merge)
+                    let relocated = self.read_relocating_key(request, &entry.key).await?;
+                    local.into_iter().chain(relocated).reduce(V::merge)
                 }
             };
             match (item, common_prefix(request, &entry.key)) {
@@ -264,20 +264,20 @@ impl<V: ListView> SetListing<V> {
         V::read_key(set, &KeyLocation::without_rotation(record_key, slot)).await
     }
 
-    /// Reads a migrating key from the sets to which it may have moved.
+    /// Reads a relocating key from the sets to which it may have moved.
     ///
     /// A key that is deleted here may have moved after the scan of the other set passed it. It can
-    /// also leave the target set, if the migration was reversed and the previous leaseholder has
+    /// also leave the target set, if the relocation was reversed and the previous leaseholder has
     /// not learned that yet, and may then have been moved back.
-    async fn read_migrating_key(
+    async fn read_relocating_key(
         &self,
         request: &ListRequest,
         key: &str,
     ) -> Result<Option<V::Item>, Error> {
-        let Some(migration_sets) = &self.locator.migration_sets else {
+        let Some(relocation_sets) = &self.locator.relocation_sets else {
             return Ok(None);
         };
-        let Some([source, target]) = migration_sets(&ObjectKey::parse(key)?) else {
+        let Some([source, target]) = relocation_sets(&ObjectKey::parse(key)?) else {
             return Ok(None);
         };
         let in_source = match source.number == self.scan.set.number {

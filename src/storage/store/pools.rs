@@ -16,8 +16,8 @@ use crate::set::leaseholder::NOT_LEASEHOLDER;
 pub struct SlotPool {
     /// The pool that owns the slot and receives its new keys.
     pub pool: u16,
-    /// The pool that still has some of its keys during a migration.
-    pub migrating_from: Option<u16>,
+    /// The pool that still has some of its keys during a relocation.
+    pub relocating_from: Option<u16>,
 }
 
 /// The indices of the sets that may contain a key.
@@ -25,7 +25,7 @@ pub struct SlotPool {
 pub(crate) enum KeySets {
     Stable(usize),
     /// The key is in one of two sets.
-    Migrating {
+    Relocating {
         source: usize,
         target: usize,
     },
@@ -50,7 +50,7 @@ impl PoolMap {
 
     /// Returns whether a pool can contain data.
     pub(crate) fn is_used(&self, pool: u16) -> bool {
-        let uses = |owner: &SlotPool| owner.pool == pool || owner.migrating_from == Some(pool);
+        let uses = |owner: &SlotPool| owner.pool == pool || owner.relocating_from == Some(pool);
         self.slot_pools.iter().any(uses) || self.slot_pools.is_empty() && pool == 0
     }
 
@@ -63,16 +63,16 @@ impl PoolMap {
         };
         self.slot_pools
             .iter()
-            .all(|owner| has(owner.pool) && owner.migrating_from.is_none_or(has))
+            .all(|owner| has(owner.pool) && owner.relocating_from.is_none_or(has))
     }
 
     /// Returns the sets that may contain a key, or `None` if this process lacks one of their pools.
     pub(crate) fn key_sets(&self, location: &Location) -> Option<KeySets> {
         let owner = self.slot_pool(location.slot);
         let target = self.set_in_pool(owner.pool, location)?;
-        Some(match owner.migrating_from {
+        Some(match owner.relocating_from {
             None => KeySets::Stable(target),
-            Some(from) => KeySets::Migrating {
+            Some(from) => KeySets::Relocating {
                 source: self.set_in_pool(from, location)?,
                 target,
             },
@@ -144,13 +144,13 @@ impl Pools {
         self.0.read().slot_pool(slot)
     }
 
-    /// Returns whether any slot is migrating.
-    pub(crate) fn is_migrating(&self) -> bool {
+    /// Returns whether any slot is relocating.
+    pub(crate) fn is_relocating(&self) -> bool {
         self.0
             .read()
             .slot_pools
             .iter()
-            .any(|owner| owner.migrating_from.is_some())
+            .any(|owner| owner.relocating_from.is_some())
     }
 
     /// Returns the sets that may contain a key.
@@ -167,7 +167,7 @@ impl Pools {
 }
 
 /// Keeps newer leases on a slot from taking effect while a change runs. Between two leases, another
-/// process could have migrated the key.
+/// process could have relocated the key.
 pub(crate) struct LeasePin {
     set: Arc<ErasureSet>,
     slot: Slot,

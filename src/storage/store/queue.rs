@@ -86,7 +86,7 @@ impl DurableQueue {
         let location = Location::from_key_hash(id.change.slot, id.change.key_hash);
         let numbers = match self.pools.key_sets(&location) {
             Some(KeySets::Stable(home)) => [None, Some(home)],
-            Some(KeySets::Migrating { source, target }) => [Some(source), Some(target)],
+            Some(KeySets::Relocating { source, target }) => [Some(source), Some(target)],
             None => [None, None],
         };
         numbers
@@ -97,7 +97,7 @@ impl DurableQueue {
     /// Returns whether the pool of a set may store entries of a slot.
     fn stores_slot(&self, set: &ErasureSet, slot: Slot) -> bool {
         let owner = self.pools.slot_pool(slot);
-        owner.pool == set.pool || owner.migrating_from == Some(set.pool)
+        owner.pool == set.pool || owner.relocating_from == Some(set.pool)
     }
 
     /// Returns whether the backlog has all pending entries of an entry's key.

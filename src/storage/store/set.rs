@@ -125,10 +125,10 @@ pub(crate) struct ErasureSet {
     pub(crate) counters: Arc<Counters>,
     pub(crate) background_commits: CommitSender,
     pub(crate) services: Arc<StoreServices>,
-    /// The slots that are migrating out of this set's pool.
+    /// The slots that are relocating out of this set's pool.
     pub(crate) outgoing_slots: parking_lot::RwLock<SlotMask>,
-    /// All migrating slots.
-    pub(crate) migrating_slots: parking_lot::RwLock<SlotMask>,
+    /// All relocating slots.
+    pub(crate) relocating_slots: parking_lot::RwLock<SlotMask>,
     /// The number of response bodies that are being streamed.
     pub(crate) active_reads: AtomicUsize,
     /// The highest log position that each drive acknowledged.
@@ -211,7 +211,7 @@ impl ErasureSet {
         let set = Self {
             log_positions: positions.collect(),
             outgoing_slots: parking_lot::RwLock::default(),
-            migrating_slots: parking_lot::RwLock::default(),
+            relocating_slots: parking_lot::RwLock::default(),
             active_reads: AtomicUsize::new(0),
             md5: Arc::clone(&shared.md5),
             counters: Arc::clone(&shared.counters),

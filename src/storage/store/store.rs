@@ -7,10 +7,10 @@ pub(crate) mod drives;
 pub(crate) mod expirer;
 pub(crate) mod forward;
 pub(crate) mod healer;
-pub(crate) mod migrator;
 pub(crate) mod multipart;
 pub(crate) mod queue;
 mod receipts;
+pub(crate) mod relocator;
 mod routing;
 
 use std::collections::BTreeMap;
@@ -55,9 +55,9 @@ use crate::shards::unstage::UnstageGuard;
 use crate::store::drain::ActiveWrites;
 use crate::store::expirer::Expirer;
 use crate::store::healer::Healer;
-use crate::store::migrator::Migrator;
 use crate::store::multipart::Multipart;
 use crate::store::queue::Queue;
+use crate::store::relocator::Relocator;
 
 /// The object store of a node.
 pub struct Store {
@@ -66,8 +66,8 @@ pub struct Store {
     pub(crate) sets: Vec<Arc<ErasureSet>>,
     pub(crate) pools: Arc<Pools>,
     pub(crate) queue: Arc<DurableQueue>,
-    /// Serialises changes to a key with its migration to another pool.
-    pub(crate) migration_locks: KeyLocks,
+    /// Serialises changes to a key with its relocation to another pool.
+    pub(crate) relocation_locks: KeyLocks,
     pub(crate) active_writes: Arc<ActiveWrites>,
     pub(crate) services: Arc<StoreServices>,
     /// The results of this process's heal scans.
@@ -124,7 +124,7 @@ impl Store {
             deployment,
             queue: Arc::new(DurableQueue::new(&sets, &pools, shared.backlog)),
             pools,
-            migration_locks: KeyLocks::new(),
+            relocation_locks: KeyLocks::new(),
             sets,
             active_writes: Arc::default(),
             services: shared.services,
@@ -141,13 +141,13 @@ impl Store {
         if !self.pools.set_slot_pools(slot_pools) {
             return;
         }
-        let from = |slot: &Slot| self.pools.slot_pool(*slot).migrating_from;
+        let from = |slot: &Slot| self.pools.slot_pool(*slot).relocating_from;
         let slots = || (0..Slot::COUNT).map(Slot::new);
         for set in &self.sets {
             *set.outgoing_slots.write() = slots()
                 .filter(|slot| from(slot) == Some(set.pool))
                 .collect();
-            *set.migrating_slots.write() = slots().filter(|slot| from(slot).is_some()).collect();
+            *set.relocating_slots.write() = slots().filter(|slot| from(slot).is_some()).collect();
         }
     }
 
@@ -193,9 +193,9 @@ impl Store {
         Queue { store: self }
     }
 
-    /// Returns the handle for migration between pools.
-    pub fn migrator(&self) -> Migrator<'_> {
-        Migrator { store: self }
+    /// Returns the handle for relocation between pools.
+    pub fn relocator(&self) -> Relocator<'_> {
+        Relocator { store: self }
     }
 
     /// Returns the deployment ID.

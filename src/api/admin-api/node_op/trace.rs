@@ -65,7 +65,7 @@ pub enum TraceKind {
     Scanner = 1 << 4,
     /// Keys that needed healing.
     Healing = 1 << 6,
-    /// Log events about migration between pools.
+    /// Log events about relocation between pools.
     Rebalance = 1 << 10,
     /// Log events about the server itself, from startup onwards.
     Bootstrap = 1 << 12,

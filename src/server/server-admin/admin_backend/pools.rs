@@ -6,7 +6,7 @@ use admin_types::pools::{
     AbandonPreview, DecommissionInfo, DecommissionProgress, PoolRebalance, PoolStatus,
     RebalanceProgress, RebalanceStarted, RebalanceStatus,
 };
-use cluster_state::{Command, MigrationStats, PoolChange};
+use cluster_state::{Command, PoolChange, RelocationStats};
 use s3_types::S3Error;
 use server_node::local_node::LocalNode;
 use server_node::rebalance;
@@ -118,7 +118,7 @@ pub(super) async fn start_rebalance(ctx: &AdminContext) -> Result<AdminResponse,
     json_response(&RebalanceStarted { id })
 }
 
-/// Pauses rebalancing. Until it resumes, keys in partly migrated slots are looked up in both pools.
+/// Pauses rebalancing. Until it resumes, keys in partly relocated slots are looked up in both pools.
 pub(super) async fn stop_rebalance(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     ctx.propose(Command::Pools(PoolChange::Stop)).await?;
     Ok(empty_response())
@@ -130,8 +130,8 @@ pub(super) fn rebalance_status(
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
     let moves = &ctx.state.pools;
-    let status = match moves.needs_rebalance || !moves.migrations.is_empty() {
-        true if moves.is_migration_paused() => "Stopped",
+    let status = match moves.needs_rebalance || !moves.relocations.is_empty() {
+        true if moves.is_relocation_paused() => "Stopped",
         true => "Started",
         false => "Completed",
     };
@@ -163,7 +163,7 @@ pub(super) fn rebalance_status(
     })
 }
 
-fn moved_from(pool: &Pool, ctx: &AdminContext) -> MigrationStats {
+fn moved_from(pool: &Pool, ctx: &AdminContext) -> RelocationStats {
     let transfer = ctx.state.pools.transfers.get(&pool.number);
     transfer.map(|transfer| transfer.moved).unwrap_or_default()
 }

@@ -147,7 +147,7 @@ fn add_set(totals: &mut BTreeMap<u64, UsageCounters>, usage: SetUsage) {
 
 /// Returns the sets that can contain data, or `None` if this node was started without some of them.
 fn sets_in_use(topology: &Topology, pools: &Pools) -> Option<Vec<SetId>> {
-    let used = pools.slot_owners.iter().chain(pools.migrations.values());
+    let used = pools.slot_owners.iter().chain(pools.relocations.values());
     let mut used: BTreeSet<u16> = used.copied().collect();
     used.extend(pools.slot_owners.is_empty().then_some(0));
     let sets = topology.sets.iter().map(|set| set.id);

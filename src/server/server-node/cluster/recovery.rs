@@ -40,7 +40,7 @@ use crate::drives::state_init::{
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Searching both pools is not the default: if one was lost with the majority, the other would
 /// become unavailable too.
-const MISSED_MIGRATION_NOTICE: &str = "Objects that migrated to another pool while this node was offline will not be found, and \
+const MISSED_RELOCATION_NOTICE: &str = "Objects that moved to another pool while this node was offline will not be found, and \
      reappear if they are deleted. If there may be any, take a backup once this node is running \
      and `restore` it before clients reconnect.\n";
 
@@ -301,7 +301,7 @@ impl StoppedNode {
         let mut state = State::clone(&local_state.state());
         let pools: BTreeSet<u16> = self.topology.sets.iter().map(|set| set.id.0).collect();
         let pool_notice = match recovery {
-            RecoveryMode::Normal if pools.len() > 1 => MISSED_MIGRATION_NOTICE,
+            RecoveryMode::Normal if pools.len() > 1 => MISSED_RELOCATION_NOTICE,
             RecoveryMode::Normal => "",
             _ => self.search_both_pools(&mut state)?,
         };
@@ -372,7 +372,7 @@ impl StoppedNode {
         }
     }
 
-    /// Makes lookups search both pools, because slots may have migrated since `state` was current.
+    /// Makes lookups search both pools, because slots may have relocated since `state` was current.
     /// Returns a warning if there are too many pools for that.
     fn search_both_pools(&self, state: &mut State) -> Result<&'static str, RecoverError> {
         check_pools(state, &self.topology)?;
@@ -383,7 +383,7 @@ impl StoppedNode {
         Ok(match state.pools.search_both_pools(&pools) {
             true => "",
             false => {
-                "There are more than two pools: objects that migrated between them after this \
+                "There are more than two pools: objects that moved between them after this \
                  state was saved will not be found.\n"
             }
         })

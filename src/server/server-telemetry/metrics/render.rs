@@ -667,7 +667,7 @@ fn cluster_state_metrics(page: &mut Page, snapshot: &MetricsSnapshot) {
     page.gauge(name, "Buckets.", snapshot.buckets as u64);
     let (name, help) = (
         "sarsen_slots_moving",
-        "Slots, out of 1024, that are migrating to another pool.",
+        "Slots, out of 1024, that are relocating to another pool.",
     );
     page.gauge(name, help, snapshot.slots_moving as u64);
     let help = "Pools in use that have an erasure set without read quorum.";

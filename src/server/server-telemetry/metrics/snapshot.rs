@@ -79,7 +79,7 @@ pub struct MetricsSnapshot {
     pub governance_bypasses: u64,
     /// The maximum retention and the public access block.
     pub guardrails: iam::Guardrails,
-    /// Number of slots that are migrating between pools or waiting to.
+    /// Number of slots that are relocating between pools or waiting to.
     pub slots_moving: usize,
     /// Whether this node is the Raft leader.
     pub is_leader: bool,

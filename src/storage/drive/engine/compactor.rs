@@ -49,7 +49,7 @@ const MAX_PRUNE_KEYS: usize = 10_000;
 const ENTRIES_PER_CHECK: u64 = 1 << 14;
 /// How often the thread wakes up without being signalled.
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// How long a staged file waits for its commit before it is discarded. Heal and pool migration can
+/// How long a staged file waits for its commit before it is discarded. Heal and pool relocation can
 /// stage files hours before they commit.
 const STAGED_FILE_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Replaces `STAGED_FILE_TTL` on a full drive.

@@ -126,7 +126,7 @@ struct SetProgress {
     stale: DriveMask,
     /// The slots with keys that are not clean.
     unclean: HashSet<Slot>,
-    /// The slots with tombstones that a migration or rebuild kept from being collected.
+    /// The slots with tombstones that a relocation or rebuild kept from being collected.
     uncollected: HashSet<Slot>,
     /// Selects the files to check. `None` if all are checked.
     sample: Option<FileSampler>,
@@ -578,5 +578,5 @@ fn has_due_tombstone(set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot
 
 /// Returns whether heal keeps the due tombstones of a slot although the key is healthy.
 fn defers_collection(set: &ErasureSet, slot: Slot) -> bool {
-    set.migrating_slots.read().contains(slot) || set.has_rebuilding_drive()
+    set.relocating_slots.read().contains(slot) || set.has_rebuilding_drive()
 }

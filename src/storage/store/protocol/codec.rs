@@ -183,8 +183,8 @@ convert_enum!(Cause => pb::Cause {
     TooFewWritableDrives, CommitQuorum, CommitTimeout, StagingQuorum, NotAllDrivesResponded,
     DriveTimeout, ShardUnreadable, ConflictingRecords, RecoveryIncomplete, HealPreempted,
     DamageReportMissing, LeaseholderUnreachable, InvalidResponse, BucketBusy, BucketDeleted,
-    StaleClusterState, ChangeNotConfirmed, NoSuchSet, KeyMigrated, MigrationInProgress,
-    MigrationNeedsAllDrives, PoolNotConfigured, ShuttingDown, OutOfMemory, RandomSourceFailed,
+    StaleClusterState, ChangeNotConfirmed, NoSuchSet, KeyRelocated, RelocationInProgress,
+    RelocationNeedsAllDrives, PoolNotConfigured, ShuttingDown, OutOfMemory, RandomSourceFailed,
     HashFailed, UnsupportedOperation, RecordTooNew, FormatLevelTooLow, ClockNotConfirmed,
     QueueFull, QueueEntryTooLarge, QueueNotLoaded, TombstoneNotCollected,
 });

@@ -130,7 +130,7 @@ pub(crate) enum ForwardedResponse {
 }
 
 impl KeyOp {
-    /// Returns whether the operation applies to the given set, even if the key has migrated.
+    /// Returns whether the operation applies to the given set, even if the key has relocated.
     pub(crate) fn targets_specific_set(&self) -> bool {
         matches!(
             self,

@@ -146,7 +146,7 @@ impl DurableQueue {
 
     /// Brings the drives of a set in line with the backlog, for the slots of `leases`.
     ///
-    /// Pending entries are copied to the drives that lack them, or moved if their slot is migrating
+    /// Pending entries are copied to the drives that lack them, or moved if their slot is relocating
     /// to another pool. All other entries are removed.
     pub(crate) async fn repair(&self, set: &Arc<ErasureSet>, leases: &[Lease]) -> RepairReport {
         let all = DriveMask::all(set.len());

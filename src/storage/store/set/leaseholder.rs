@@ -189,7 +189,7 @@ impl Leaseholder {
             .ok_or(LEASE_LOST)
     }
 
-    /// Ensures that later sequence numbers exceed `seq`, which another set issued for a migrating
+    /// Ensures that later sequence numbers exceed `seq`, which another set issued for a relocating
     /// key.
     pub(crate) fn advance_past(&self, lease: Lease, seq: SequenceNumber) {
         let slot = lease.fence.slot;

@@ -32,7 +32,7 @@ const LEASEHOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The write's shards were staged in a pool that does not own the key.
-const WRONG_POOL: Error = Error::Unavailable(Cause::KeyMigrated);
+const WRONG_POOL: Error = Error::Unavailable(Cause::KeyRelocated);
 /// The outcome is unknown: the request may have been executed.
 const NO_RESPONSE: Error = Error::Unavailable(Cause::LeaseholderUnreachable);
 

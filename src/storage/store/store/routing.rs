@@ -1,9 +1,9 @@
-//! Selects the erasure set for an operation while slots may migrate between pools (decision 0010).
+//! Selects the erasure set for an operation while slots may relocate between pools (decision 0010).
 //!
 //! A positive read result is valid whichever set it comes from. A negative result is valid only if
 //! this process's pool map was current.
 //!
-//! Migrating a slot involves a new grant, and the drives of the source set learn its fence before
+//! Relocating a slot involves a new grant, and the drives of the source set learn its fence before
 //! any key is created in or moved to the target. A rejected fence thus reveals a stale map.
 
 use std::sync::Arc;
@@ -18,9 +18,9 @@ use types::{BucketId, ObjectKey, Slot};
 
 use crate::error::{Cause, Error};
 use crate::list::KeyLocator;
-use crate::migration::{KeyMigration, is_pinned_by_upload};
 use crate::pools::{KeySets, LeasePin, SlotPool};
 use crate::record::location::KeyLocation;
+use crate::relocation::{KeyRelocation, is_pinned_by_upload};
 use crate::set::ErasureSet;
 use crate::set::fences::{FENCE_CONCURRENCY, confirm_fence};
 use crate::set::key_locks::{KeyGuard, LockPriority};
@@ -33,10 +33,10 @@ const NO_SET: Error = Error::Unavailable(Cause::NoSuchSet);
 const MAX_ATTEMPTS: usize = 20;
 /// How long a listing waits to catch up with the cluster state, which may lack a Raft majority.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
-const POOL_MAP_UNSTABLE: Error = Error::Unavailable(Cause::MigrationInProgress);
+const POOL_MAP_UNSTABLE: Error = Error::Unavailable(Cause::RelocationInProgress);
 const MISSING_POOL: Error = Error::Unavailable(Cause::PoolNotConfigured);
 
-/// Allows this process to change a key whose slot is not migrating.
+/// Allows this process to change a key whose slot is not relocating.
 pub(crate) struct LocalWritePermit {
     _pin: Option<LeasePin>,
 }
@@ -49,7 +49,7 @@ pub(crate) struct KeyWritePermit {
 }
 
 impl Store {
-    /// Returns an object's location and its probable set. During a migration, the leaseholder makes
+    /// Returns an object's location and its probable set. During a relocation, the leaseholder makes
     /// the final choice.
     pub(crate) async fn locate_object(
         &self,
@@ -79,7 +79,7 @@ impl Store {
     }
 
     /// Returns the sets that may contain a key, in lookup order. The second is the target of a
-    /// migration.
+    /// relocation.
     pub(crate) fn candidate_sets(
         &self,
         location: &placement::Location,
@@ -87,11 +87,11 @@ impl Store {
         let set = |number: usize| self.sets.get(number).ok_or(NO_SET);
         match self.pools.key_sets(location).ok_or(NO_SET)? {
             KeySets::Stable(owner) => Ok((set(owner)?, None)),
-            KeySets::Migrating { source, target } => Ok((set(source)?, Some(set(target)?))),
+            KeySets::Relocating { source, target } => Ok((set(source)?, Some(set(target)?))),
         }
     }
 
-    /// Returns the set that probably owns a key. During a migration, the leaseholder makes the
+    /// Returns the set that probably owns a key. During a relocation, the leaseholder makes the
     /// final choice.
     pub(crate) async fn probable_set(
         &self,
@@ -119,7 +119,7 @@ impl Store {
     }
 
     /// Returns a permit if this process holds the slot, and the slot belongs to the pool of `set`
-    /// and is not migrating.
+    /// and is not relocating.
     pub(crate) fn try_local_write(
         &self,
         set: &Arc<ErasureSet>,
@@ -134,7 +134,7 @@ impl Store {
         let pin = LeasePin::new(set, slot).ok()?;
         let owner = SlotPool {
             pool: set.pool,
-            migrating_from: None,
+            relocating_from: None,
         };
         // A new pool assignment is applied before its grant, and the pin keeps that grant from
         // taking effect.
@@ -160,7 +160,7 @@ impl Store {
                 _guard: None,
             });
         };
-        let migration = KeyMigration {
+        let relocation = KeyRelocation {
             source: Arc::clone(set),
             target: Arc::clone(target),
             bucket,
@@ -168,8 +168,8 @@ impl Store {
             location,
         };
         Box::pin(async {
-            let (guard, pins) = self.lock_migration(&migration).await?;
-            let set = migration.resolve_owner().await?;
+            let (guard, pins) = self.lock_relocation(&relocation).await?;
+            let set = relocation.resolve_owner().await?;
             Ok(KeyWritePermit {
                 set: Arc::clone(set),
                 _pins: pins,
@@ -179,24 +179,24 @@ impl Store {
         .await
     }
 
-    /// Locks a migrating key and pins the lease in both sets.
-    pub(crate) async fn lock_migration(
+    /// Locks a relocating key and pins the lease in both sets.
+    pub(crate) async fn lock_relocation(
         &self,
-        migration: &KeyMigration,
+        relocation: &KeyRelocation,
     ) -> Result<(KeyGuard, Vec<LeasePin>), Error> {
         let (source, target, slot) = (
-            &migration.source,
-            &migration.target,
-            migration.location.slot,
+            &relocation.source,
+            &relocation.target,
+            relocation.location.slot,
         );
         let guard = self
-            .migration_locks
-            .lock(&migration.key_location().record_key, LockPriority::Client)
+            .relocation_locks
+            .lock(&relocation.key_location().record_key, LockPriority::Client)
             .await?;
         let pins = vec![LeasePin::new(source, slot)?, LeasePin::new(target, slot)?];
         let owner = SlotPool {
             pool: target.pool,
-            migrating_from: Some(source.pool),
+            relocating_from: Some(source.pool),
         };
         match self.pools.slot_pool(slot) == owner {
             true => Ok((guard, pins)),
@@ -207,22 +207,22 @@ impl Store {
     /// Returns the locator for a listing of `bucket`.
     pub(crate) fn key_locator(&self, bucket: BucketId) -> KeyLocator {
         let deployment = self.deployment;
-        let sets = self.pools.is_migrating().then(|| self.sets.clone());
-        let migration_sets = sets.map(|sets| {
+        let sets = self.pools.is_relocating().then(|| self.sets.clone());
+        let relocation_sets = sets.map(|sets| {
             let map = self.pools.snapshot();
             Arc::new(move |key: &ObjectKey| {
                 let location = placement::locate(deployment, bucket, key);
                 match map.key_sets(&location)? {
-                    KeySets::Migrating { source, target } => {
+                    KeySets::Relocating { source, target } => {
                         Some([sets.get(source)?, sets.get(target)?].map(Arc::clone))
                     }
                     KeySets::Stable(_) => None,
                 }
-            }) as Arc<crate::list::MigrationSetsFn>
+            }) as Arc<crate::list::RelocationSetsFn>
         });
         KeyLocator {
             slot_of: Arc::new(move |key| placement::locate(deployment, bucket, key).slot),
-            migration_sets,
+            relocation_sets,
         }
     }
 
@@ -256,7 +256,7 @@ impl Store {
                 };
                 fences.push((set, fence));
             }
-            // Until the fences are raised, the previous leaseholder of a reversed migration can
+            // Until the fences are raised, the previous leaseholder of a reversed relocation can
             // move the key the other way between the two lookups.
             let current: Vec<Fence> = fences.iter().map(|(_, fence)| *fence).collect();
             let is_one_way = target.is_none()
@@ -309,7 +309,7 @@ impl Store {
             let sets = self
                 .sets
                 .iter()
-                .filter(|set| set.pool == owner.pool || Some(set.pool) == owner.migrating_from);
+                .filter(|set| set.pool == owner.pool || Some(set.pool) == owner.relocating_from);
             fences.extend(sets.map(|set| (set, set.leaseholder.latest_fence(slot))));
         }
         self.confirm_fences(&fences).await

@@ -32,7 +32,7 @@ pub(crate) struct DecommissionArgs {
 enum DecommissionAction {
     /// Move all objects of a pool to the other pools, and stop writing to it.
     Start,
-    /// Show the state of the pools and the progress of migrations.
+    /// Show the state of the pools and the progress of relocations.
     Status,
     /// Cancel decommissioning and return a pool to service.
     #[value(alias = "stop")]

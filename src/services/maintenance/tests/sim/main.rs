@@ -278,7 +278,7 @@ fn children_cpu_time() -> Duration {
 /// Runs `seeds` on all cores until `max_failures` have failed or `cpu_budget` is spent. Returns the
 /// number of runs and the failures.
 ///
-/// With `SARSEN_SIM_POOLS=1`, runs only the seeds with pool migration, about one in six.
+/// With `SARSEN_SIM_POOLS=1`, runs only the seeds with pool relocation, about one in six.
 fn search(
     seeds: Range<u64>,
     cpu_budget: Duration,

@@ -186,7 +186,7 @@ async fn inject(world: &Arc<World>, kind: FaultKind, duration: Duration, rng: &m
             propose(
                 world,
                 node,
-                Command::Pools(PoolChange::StartMigration {
+                Command::Pools(PoolChange::StartRelocation {
                     slots,
                     balanced: true,
                 }),

@@ -133,7 +133,7 @@ impl Node {
             tasks.spawn(crate::queue::start(world, local, &store));
         }
         let maintenance = Maintenance::start(Arc::clone(&store), maintenance_config(world));
-        tasks.spawn(maintenance::run_migration(
+        tasks.spawn(maintenance::run_relocation(
             Arc::clone(maintenance.runner()),
             Arc::clone(&cluster_state),
             Arc::clone(&store),

@@ -33,7 +33,7 @@ pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterS
         let (index, view) = (*changes.borrow_and_update(), cluster_state.view());
         world.net.trace_event(&[1, index]);
         if !world.states.lock().contains_key(&index) {
-            tracing::debug!(at = ?world.net.elapsed(), moves = ?view.pools.migrations, "entry {index:x}");
+            tracing::debug!(at = ?world.net.elapsed(), moves = ?view.pools.relocations, "entry {index:x}");
         }
         let mut states = world.states.lock();
         let first = states.entry(index).or_insert_with(|| Arc::clone(&view));
@@ -131,7 +131,7 @@ pub(crate) async fn check_quiescent(world: &World, baseline: Option<usize>) -> R
     }
 }
 
-/// Returns whether every node reports its keys as healed, and no rebuild, deletion or migration is
+/// Returns whether every node reports its keys as healed, and no rebuild, deletion or relocation is
 /// in progress.
 fn reports_healed(world: &World) -> bool {
     let is_healthy = world.serving().iter().all(|services| {
@@ -143,7 +143,7 @@ fn reports_healed(world: &World) -> bool {
                 .values()
                 .all(|assignment| assignment.in_quorum)
             && state.buckets.values().all(|bucket| !bucket.deleting)
-            && state.pools.migrations.is_empty()
+            && state.pools.relocations.is_empty()
     });
     let is_online = |bay: &Arc<DriveBay>| bay.drive().status() == drive::Status::Online;
     is_healthy && world.is_fully_serving() && world.all_bays().all(is_online)
@@ -313,9 +313,9 @@ pub(crate) async fn describe_unhealed(world: &World) -> String {
             .values()
             .filter(|assignment| !assignment.in_quorum)
             .count();
-        let (process, moves) = (services.process, &state.pools.migrations);
+        let (process, moves) = (services.process, &state.pools.relocations);
         report += &format!(
-            "\n    {process:?}: leader {leader:?}, {rebuilding} drives rebuilding, migrating \
+            "\n    {process:?}: leader {leader:?}, {rebuilding} drives rebuilding, relocating \
                  {moves:?}"
         );
         for number in 0..world.plan.keys {

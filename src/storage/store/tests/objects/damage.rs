@@ -16,7 +16,7 @@ use crate::fixture::{
     record_key, slot_of, try_put,
 };
 use crate::lost::{replace, scan_after_restart};
-use crate::migration::run_pass;
+use crate::relocation::run_pass;
 use crate::upload_crashes::crashing_store;
 use crate::uploads::{abort, complete, create, part, parts};
 
@@ -129,26 +129,26 @@ async fn decommission(old: &Fixture) -> Store {
     store.set_slot_pools(
         &[SlotPool {
             pool: 1,
-            migrating_from: Some(0),
+            relocating_from: Some(0),
         }; 1024],
     );
     grant(&store, 10);
     for _ in 0..2 {
         assert_eq!(
-            run_pass(store.migrator()).await.remaining,
+            run_pass(store.relocator()).await.remaining,
             1,
             "grace period"
         );
     }
     tokio::time::sleep(Duration::from_secs(31)).await;
-    assert_eq!(run_pass(store.migrator()).await.moved, 1);
+    assert_eq!(run_pass(store.relocator()).await.moved, 1);
     quiesce().await;
     grant(&store, 11);
-    assert_eq!(run_pass(store.migrator()).await.finished_slots.len(), 1024);
+    assert_eq!(run_pass(store.relocator()).await.finished_slots.len(), 1024);
     store.set_slot_pools(
         &[SlotPool {
             pool: 1,
-            migrating_from: None,
+            relocating_from: None,
         }; 1024],
     );
     grant(&store, 12);

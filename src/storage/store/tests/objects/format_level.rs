@@ -15,7 +15,7 @@ use crate::fixture::{
     Fixture, bucket, content, delete, delete_version, deployment, get, grant, headers, key,
     list_keys, put_params, quiesce,
 };
-use crate::migration::run_pass;
+use crate::relocation::run_pass;
 
 struct ClusterAt(FormatLevel);
 
@@ -99,12 +99,12 @@ async fn too_new_version_is_listed_but_not_served_changed_or_reported_lost() {
         store.set_slot_pools(&vec![
             SlotPool {
                 pool: 1,
-                migrating_from: Some(0)
+                relocating_from: Some(0)
             };
             1024
         ]);
         grant(&store, 3);
-        assert_eq!(run_pass(store.migrator()).await.moved, 0);
+        assert_eq!(run_pass(store.relocator()).await.moved, 0);
         assert_eq!(list_keys(&store).await, ["k"]);
         assert_eq!(headers(&fixture.drives[0], "k").await, before);
         assert_eq!(headers(&other_pool.drives[0], "k").await, []);

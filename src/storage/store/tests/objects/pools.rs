@@ -25,7 +25,7 @@ struct Pools([Fixture; 3]);
 fn slot_pools() -> Vec<SlotPool> {
     let owner = |pool| SlotPool {
         pool,
-        migrating_from: None,
+        relocating_from: None,
     };
     placement::assign_pools(&[4, 6])
         .into_iter()
@@ -349,7 +349,7 @@ async fn nodes_with_different_pools_agree_on_set_ids() {
     ];
     let owner = SlotPool {
         pool: 1,
-        migrating_from: None,
+        relocating_from: None,
     };
     for store in &stores {
         store.set_slot_pools(&vec![owner; usize::from(Slot::COUNT)]);

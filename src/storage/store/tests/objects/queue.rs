@@ -23,9 +23,9 @@ use crate::fixture::{
     put_params, quiesce, slot_of, try_put,
 };
 use crate::heal_scan::run_scan;
-use crate::migration::{all_slots_in, run_pass};
 use crate::network::RequestOutcome;
 use crate::nodes::{NAMES, Nodes};
+use crate::relocation::{all_slots_in, run_pass};
 use crate::uploads::{complete, create, part};
 
 const QUEUE_FULL: Error = Error::Unavailable(Cause::QueueFull);
@@ -566,10 +566,10 @@ async fn pool_is_emptied_while_the_target_is_down() {
         Fixture::new(2, 1),
         Target::new("a", false),
     );
-    let open = |epoch, pool, migrating_from| {
+    let open = |epoch, pool, relocating_from| {
         let sets = vec![old.set_config(0), new.set_config(1)];
         let store = Arc::new(Store::new(deployment(), sets, services(&[&target])));
-        store.set_slot_pools(&all_slots_in(pool, migrating_from));
+        store.set_slot_pools(&all_slots_in(pool, relocating_from));
         grant(&store, epoch);
         run_queue(store, &[&target])
     };
@@ -581,8 +581,8 @@ async fn pool_is_emptied_while_the_target_is_down() {
     let store = open(2, 1, Some(0));
     put(&store, "k", b"333").await;
     delete(&store, "recreated").await.unwrap();
-    run_pass(store.migrator()).await;
-    let pass = run_pass(store.migrator()).await;
+    run_pass(store.relocator()).await;
+    let pass = run_pass(store.relocator()).await;
     assert_eq!(pass.finished_slots.len(), 1024);
     assert_eq!((stored(&old), stored(&new)), (vec![0; 4], vec![7; 3]));
     store.set_slot_pools(&all_slots_in(1, None));

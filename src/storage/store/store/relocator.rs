@@ -1,4 +1,4 @@
-//! [`Migrator`]: finds and moves the keys of migrating slots (decision 0010).
+//! [`Relocator`]: finds and moves the keys of relocating slots (decision 0010).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use types::{Epoch, Slot};
 use crate::commit::recovery::recover_key;
 use crate::error::Error;
 use crate::list::union_scan::{KeyReplicas, UnionScan, join_position, split_position};
-use crate::migration::relocate::MoveOutcome;
-use crate::migration::{KeyMigration, newest_upload};
 use crate::multipart::SetUploads;
 use crate::protocol::heal::HealDepth;
 use crate::record::location::{UploadLocation, locate_record};
+use crate::relocation::versions::MoveOutcome;
+use crate::relocation::{KeyRelocation, newest_upload};
 use crate::set::ErasureSet;
 use crate::set::fences::raise_fences;
 use crate::set::leaseholder::Lease;
@@ -26,9 +26,9 @@ const MOVE_CONCURRENCY: usize = 8;
 /// The maximum number of record keys that one step visits.
 const KEYS_PER_STEP_MAX: usize = 512;
 
-/// The result of one migration pass.
+/// The result of one relocation pass.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct MigrationPassStats {
+pub struct RelocationPassStats {
     /// Record keys that were visited in the source sets.
     pub visited: u64,
     /// Keys that were moved.
@@ -43,9 +43,9 @@ pub struct MigrationPassStats {
 /// The slots in which a pass found no live key, with their lease epochs.
 type EmptySlots = BTreeMap<Slot, Epoch>;
 
-/// An incremental pass over the migrating slots that this process holds.
-pub struct MigrationPass<'a> {
-    migrator: Migrator<'a>,
+/// An incremental pass over the relocating slots that this process holds.
+pub struct RelocationPass<'a> {
+    relocator: Relocator<'a>,
     /// The index of the current set.
     set: usize,
     start_key: Vec<u8>,
@@ -55,12 +55,12 @@ pub struct MigrationPass<'a> {
     current: Option<(UnionScan, EmptySlots)>,
     /// By pool, the slots that were empty in each of its finished sets.
     empty_slots: BTreeMap<u16, EmptySlots>,
-    stats: MigrationPassStats,
+    stats: RelocationPassStats,
 }
 
-impl MigrationPass<'_> {
+impl RelocationPass<'_> {
     /// Returns the statistics so far. Finished slots are added at the end.
-    pub fn stats(&self) -> &MigrationPassStats {
+    pub fn stats(&self) -> &RelocationPassStats {
         &self.stats
     }
 
@@ -75,8 +75,8 @@ impl MigrationPass<'_> {
     /// Moves the next batch of keys. Returns `false` at the end.
     pub fn step(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let migrator = self.migrator;
-            let Some(set) = migrator.store.sets.get(self.set) else {
+            let relocator = self.relocator;
+            let Some(set) = relocator.store.sets.get(self.set) else {
                 let by_pool = std::mem::take(&mut self.empty_slots);
                 self.stats
                     .finished_slots
@@ -87,7 +87,7 @@ impl MigrationPass<'_> {
                 self.start_set(set).await;
                 return true;
             };
-            if !migrator
+            if !relocator
                 .move_batch(set, union, found, &mut self.stats)
                 .await
             {
@@ -99,7 +99,7 @@ impl MigrationPass<'_> {
                             .lease(*slot)
                             .is_ok_and(|lease| lease.epoch == *epoch)
                 });
-                migrator.migrate_queue(set, found).await;
+                relocator.relocate_queue(set, found).await;
                 let found = std::mem::take(found);
                 self.finish_set(set, found);
             }
@@ -132,19 +132,19 @@ impl MigrationPass<'_> {
     }
 }
 
-/// Moves keys between the pools of a store. Created by [`Store::migrator`].
+/// Moves keys between the pools of a store. Created by [`Store::relocator`].
 #[derive(Clone, Copy)]
-pub struct Migrator<'a> {
+pub struct Relocator<'a> {
     pub(super) store: &'a Store,
 }
 
-impl<'a> Migrator<'a> {
-    /// Returns whether any slot is migrating.
-    pub fn is_migrating(self) -> bool {
-        self.store.pools.is_migrating()
+impl<'a> Relocator<'a> {
+    /// Returns whether any slot is relocating.
+    pub fn is_relocating(self) -> bool {
+        self.store.pools.is_relocating()
     }
 
-    /// Returns whether this process holds a migrating slot.
+    /// Returns whether this process holds a relocating slot.
     pub fn has_work(self) -> bool {
         let has_work = |set: &Arc<ErasureSet>| {
             set.leaseholder
@@ -152,20 +152,20 @@ impl<'a> Migrator<'a> {
                 .iter()
                 .any(|lease| is_outgoing(set, lease))
         };
-        self.is_migrating() && self.store.sets.iter().any(has_work)
+        self.is_relocating() && self.store.sets.iter().any(has_work)
     }
 
     /// Creates a pass that starts at the beginning, or at the position of an earlier one.
-    pub fn pass(self, position: Option<&[u8]>) -> MigrationPass<'a> {
+    pub fn pass(self, position: Option<&[u8]>) -> RelocationPass<'a> {
         let (set, start_key) = split_position(position.unwrap_or_default());
-        MigrationPass {
-            migrator: self,
+        RelocationPass {
+            relocator: self,
             set,
             start_key,
             is_resumed: position.is_some(),
             current: None,
             empty_slots: BTreeMap::new(),
-            stats: MigrationPassStats::default(),
+            stats: RelocationPassStats::default(),
         }
     }
 
@@ -176,9 +176,9 @@ impl<'a> Migrator<'a> {
         set: &Arc<ErasureSet>,
         union: &mut UnionScan,
         empty_slots: &mut EmptySlots,
-        stats: &mut MigrationPassStats,
+        stats: &mut RelocationPassStats,
     ) -> bool {
-        let mut batch: Vec<KeyMigration> = Vec::new();
+        let mut batch: Vec<KeyRelocation> = Vec::new();
         let mut has_more = true;
         for _ in 0..KEYS_PER_STEP_MAX {
             let Some(replicas) = union.next().await else {
@@ -188,23 +188,23 @@ impl<'a> Migrator<'a> {
             stats.visited += 1;
             if let Some(record_key) = RecordKey::from_bytes(&replicas.record_key)
                 && (!replicas.all_versions_deleted() || record_key.space() == KeySpace::Uploads)
-                && let Some(migration) = self.migration_for(set, &record_key)
+                && let Some(relocation) = self.relocation_for(set, &record_key)
             {
                 match (record_key.space(), replicas.is_deleted()) {
-                    (KeySpace::Objects, _) => batch.push(migration),
+                    (KeySpace::Objects, _) => batch.push(relocation),
                     // The scan is not a snapshot. After it passed the object's key, the upload may
                     // have created an object or kept one in this set.
                     (KeySpace::Uploads, true)
-                        if self.is_absent_from_source(&migration).await != Ok(true) =>
+                        if self.is_absent_from_source(&relocation).await != Ok(true) =>
                     {
-                        empty_slots.remove(&migration.location.slot);
+                        empty_slots.remove(&relocation.location.slot);
                     }
                     (_, true) => {}
                     (_, false) => {
-                        // An upload's records keep the slot's migration open until the upload is
+                        // An upload's records keep the slot's relocation open until the upload is
                         // closed.
-                        empty_slots.remove(&migration.location.slot);
-                        self.clean_up_upload(&migration, Arc::new(record_key), &replicas)
+                        empty_slots.remove(&relocation.location.slot);
+                        self.clean_up_upload(&relocation, Arc::new(record_key), &replicas)
                             .await;
                     }
                 }
@@ -213,12 +213,12 @@ impl<'a> Migrator<'a> {
                 break;
             }
         }
-        let outcomes = join_all(batch.iter().map(|migration| self.move_key(migration))).await;
-        for (migration, outcome) in batch.iter().zip(outcomes) {
+        let outcomes = join_all(batch.iter().map(|relocation| self.move_key(relocation))).await;
+        for (relocation, outcome) in batch.iter().zip(outcomes) {
             stats.moved += u64::from(outcome == MoveOutcome::Moved);
             stats.remaining += u64::from(outcome == MoveOutcome::Remaining);
             if outcome != MoveOutcome::Absent {
-                empty_slots.remove(&migration.location.slot);
+                empty_slots.remove(&relocation.location.slot);
             }
         }
         has_more
@@ -226,7 +226,7 @@ impl<'a> Migrator<'a> {
 
     /// Moves the queue entries of the slots that have no keys left in a set, and so get no further
     /// entries there. Keeps only the slots that have no entries left either.
-    async fn migrate_queue(self, set: &Arc<ErasureSet>, empty_slots: &mut EmptySlots) {
+    async fn relocate_queue(self, set: &Arc<ErasureSet>, empty_slots: &mut EmptySlots) {
         let mut leases = set.leaseholder.leases();
         leases.retain(|lease| empty_slots.get(&lease.fence.slot) == Some(&lease.epoch));
         if is_rule_disabled(ProtocolRule::QueueMovesWithSlot) || !set.uses_queue() {
@@ -243,7 +243,7 @@ impl<'a> Migrator<'a> {
     }
 
     /// Makes the slot's new pool issue higher sequence numbers than `source` has. The lease outlasts
-    /// the migration, and the entries of a deleted key must precede those of its next write.
+    /// the relocation, and the entries of a deleted key must precede those of its next write.
     fn continue_sequence(self, source: &ErasureSet, lease: Lease) -> Result<(), Error> {
         let (slot, last) = (lease.fence.slot, source.leaseholder.last_seq(lease)?);
         let pool = self.store.pools.slot_pool(slot).pool;
@@ -254,13 +254,13 @@ impl<'a> Migrator<'a> {
         Ok(())
     }
 
-    /// Returns the migration of a record's key, if this process must move it out of `set`.
-    fn migration_for(self, set: &ErasureSet, record_key: &RecordKey) -> Option<KeyMigration> {
+    /// Returns the relocation of a record's key, if this process must move it out of `set`.
+    fn relocation_for(self, set: &ErasureSet, record_key: &RecordKey) -> Option<KeyRelocation> {
         let (bucket, key, location) = locate_record(self.store.deployment, record_key)?;
         let (slot, (source, target)) = (location.slot, self.store.candidate_sets(&location).ok()?);
         let target =
             target.filter(|_| source.number == set.number && set.leaseholder.holds(slot))?;
-        Some(KeyMigration {
+        Some(KeyRelocation {
             source: Arc::clone(source),
             target: Arc::clone(target),
             bucket,
@@ -269,19 +269,19 @@ impl<'a> Migrator<'a> {
         })
     }
 
-    /// Resolves upload records that would block a slot's migration forever.
+    /// Resolves upload records that would block a slot's relocation forever.
     ///
     /// Inconsistent records are queued for heal. Orphaned parts that all drives have are left to
     /// the heal scan. An upload whose interrupted creation appeared only after its key had moved is
     /// aborted, since no client received its ID. The next pass retries failures.
     async fn clean_up_upload(
         self,
-        migration: &KeyMigration,
+        relocation: &KeyRelocation,
         record_key: Arc<RecordKey>,
         replicas: &KeyReplicas,
     ) -> Option<()> {
-        let (source, key) = (&migration.source, &migration.key);
-        let (bucket, location) = (migration.bucket, migration.location);
+        let (source, key) = (&relocation.source, &relocation.key);
+        let (bucket, location) = (relocation.bucket, relocation.location);
         if !replicas.is_consistent() {
             source
                 .heal_queue
@@ -311,9 +311,9 @@ impl<'a> Migrator<'a> {
     ///
     /// A read quorum suffices, because the scan has seen what earlier leaseholders left on the
     /// other drives.
-    async fn is_absent_from_source(self, migration: &KeyMigration) -> Result<bool, Error> {
-        let _lock = self.store.lock_migration(migration).await?;
-        let (source, loc) = (&migration.source, migration.key_location());
+    async fn is_absent_from_source(self, relocation: &KeyRelocation) -> Result<bool, Error> {
+        let _lock = self.store.lock_relocation(relocation).await?;
+        let (source, loc) = (&relocation.source, relocation.key_location());
         let guard = source.leaseholder.lock(&loc.record_key).await?;
         let recovered = recover_key(
             source,
@@ -323,36 +323,36 @@ impl<'a> Migrator<'a> {
             VersionSelector::Latest,
         )
         .await?;
-        let (bucket, key) = (migration.bucket, &migration.key);
+        let (bucket, key) = (relocation.bucket, &relocation.key);
         Ok(recovered.history.current().is_none()
             && newest_upload(source, bucket, key, loc.slot)
                 .await?
                 .is_none())
     }
 
-    async fn move_key(self, migration: &KeyMigration) -> MoveOutcome {
-        let result = self.try_move_key(migration).await;
-        migration.track_damage(result.as_ref().err());
+    async fn move_key(self, relocation: &KeyRelocation) -> MoveOutcome {
+        let result = self.try_move_key(relocation).await;
+        relocation.track_damage(result.as_ref().err());
         match result {
             Ok(outcome) => outcome,
             Err(error) => {
-                let object = migration
+                let object = relocation
                     .source
-                    .object_name(&migration.key_location().record_key);
+                    .object_name(&relocation.key_location().record_key);
                 tracing::warn!(object, %error, "failed to move key to its target pool; will retry");
                 MoveOutcome::Remaining
             }
         }
     }
 
-    async fn try_move_key(self, migration: &KeyMigration) -> Result<MoveOutcome, Error> {
-        let copies = migration.copy_large().await?;
-        let (_guard, _pins) = self.store.lock_migration(migration).await?;
-        migration.move_versions(copies).await
+    async fn try_move_key(self, relocation: &KeyRelocation) -> Result<MoveOutcome, Error> {
+        let copies = relocation.copy_large().await?;
+        let (_guard, _pins) = self.store.lock_relocation(relocation).await?;
+        relocation.move_versions(copies).await
     }
 }
 
-/// Returns whether the lease's slot is migrating out of `set`.
+/// Returns whether the lease's slot is relocating out of `set`.
 fn is_outgoing(set: &ErasureSet, lease: &Lease) -> bool {
     set.outgoing_slots.read().contains(lease.fence.slot)
 }

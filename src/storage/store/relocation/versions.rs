@@ -18,7 +18,6 @@ use crate::commit::rewrite::{fetch_record, shardless_payload};
 use crate::commit::{CommitPayload, replicate_record};
 use crate::error::{Cause, Error};
 use crate::heal::damage::damaged_versions;
-use crate::migration::{KeyMigration, MigrationSide, newest_upload};
 use crate::multipart::SetUploads;
 use crate::multipart::cleanup::{ReferencedParts, clean_up_parts};
 use crate::protocol::heal::{DamageKind, HealDepth};
@@ -27,6 +26,7 @@ use crate::protocol::write::{Versioning, WriteParams};
 use crate::record::header_only;
 use crate::record::location::UploadLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
+use crate::relocation::{KeyRelocation, RelocationSide, newest_upload};
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{Lease, NOT_LEASEHOLDER};
@@ -37,7 +37,7 @@ use crate::shards::stream::StoredVersion;
 /// may be temporary.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
 
-const DESTINATION_DEGRADED: Error = Error::Unavailable(Cause::MigrationNeedsAllDrives);
+const DESTINATION_DEGRADED: Error = Error::Unavailable(Cause::RelocationNeedsAllDrives);
 
 /// The result of an attempt to move a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +85,7 @@ impl Drop for CopiedParts {
 /// Staged copies, by the sequence number of the record in the source set.
 type StagedCopies = HashMap<SequenceNumber, StagedCopy>;
 
-impl KeyMigration {
+impl KeyRelocation {
     /// Stages copies of the large versions without locking the key. A copy is wasted if its version
     /// changes meanwhile.
     pub(crate) async fn copy_large(&self) -> Result<StagedCopies, Error> {
@@ -105,7 +105,7 @@ impl KeyMigration {
     }
 
     /// Moves all versions, unless the key has already moved or must stay. The caller holds the
-    /// migration lock.
+    /// relocation lock.
     pub(crate) async fn move_versions(
         &self,
         mut copies: StagedCopies,
@@ -155,7 +155,11 @@ impl KeyMigration {
     }
 
     /// Commits a staged copy in the target set.
-    async fn commit_copy(&self, target: &MigrationSide<'_>, copy: StagedCopy) -> Result<(), Error> {
+    async fn commit_copy(
+        &self,
+        target: &RelocationSide<'_>,
+        copy: StagedCopy,
+    ) -> Result<(), Error> {
         let mut payload = copy.payload;
         let record = Arc::make_mut(&mut payload.record);
         record.header.prev = predecessor(&record.header, &target.recovered.history.versions);
@@ -395,7 +399,7 @@ impl KeyMigration {
     /// Writes a lost version to the new set. Drop the result before the key is unlocked.
     async fn commit_lost(
         &self,
-        target: &MigrationSide<'_>,
+        target: &RelocationSide<'_>,
         copy: StagedCopy,
         lost: LostCopy,
     ) -> Result<LeaseRelease<'_>, Error> {
@@ -430,7 +434,7 @@ impl KeyMigration {
 
     async fn write_to_all(
         &self,
-        target: &MigrationSide<'_>,
+        target: &RelocationSide<'_>,
         mut copy: StagedCopy,
         seq: SequenceNumber,
     ) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! Reads and listings after a migration was reversed without the previous leaseholder's knowledge.
+//! Reads and listings after a relocation was reversed without the previous leaseholder's knowledge.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +13,13 @@ use crate::fixture::{
 };
 use crate::heal_scan::run_scan;
 use crate::lease_change::HookedDrive;
-use crate::migration::run_pass;
 use crate::network::Network;
+use crate::relocation::run_pass;
 
 /// Longer than a key takes to move.
 const DRIVE_DELAY: Duration = Duration::from_secs(20);
 
-fn start_store(sets: Vec<SetConfig>, epoch: u64, pool: u16, migrating_from: Option<u16>) -> Store {
+fn start_store(sets: Vec<SetConfig>, epoch: u64, pool: u16, relocating_from: Option<u16>) -> Store {
     // A standalone store would not confirm its fences.
     let store = Store::new(
         deployment(),
@@ -29,7 +29,7 @@ fn start_store(sets: Vec<SetConfig>, epoch: u64, pool: u16, migrating_from: Opti
     store.set_slot_pools(&vec![
         SlotPool {
             pool,
-            migrating_from
+            relocating_from
         };
         1024
     ]);
@@ -61,9 +61,9 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
         keys: list_request("", None, 1),
         after_version: None,
     };
-    let migrate = async {
+    let relocate = async {
         sleep(DRIVE_DELAY / 4).await;
-        assert_eq!(run_pass(mover.migrator()).await.moved, 1);
+        assert_eq!(run_pass(mover.relocator()).await.moved, 1);
         let leaseholder = start_store(sets(), 3, 0, Some(1));
         for _ in 0..3 {
             quiesce().await;
@@ -71,7 +71,7 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
         }
     };
     let (keys, page, ()) =
-        tokio::join!(list_keys(&lister), lister.list_versions(&request), migrate);
+        tokio::join!(list_keys(&lister), lister.list_versions(&request), relocate);
     assert_eq!(keys, ["k"]);
     assert_eq!(page.unwrap().entries.len(), 1);
 }
@@ -91,11 +91,11 @@ async fn read_finds_key_moved_by_stale_leaseholder() {
         ..first.set_config(0)
     };
     let reader = start_store(vec![slow, second.set_config(1)], 3, 0, Some(1));
-    let migrate = async {
+    let relocate = async {
         sleep(DRIVE_DELAY / 4).await;
-        assert_eq!(run_pass(mover.migrator()).await.moved, 1);
+        assert_eq!(run_pass(mover.relocator()).await.moved, 1);
     };
-    let (read, ()) = tokio::join!(get(&reader, "k"), migrate);
+    let (read, ()) = tokio::join!(get(&reader, "k"), relocate);
     assert_eq!(read.unwrap(), b"bytes");
 }
 

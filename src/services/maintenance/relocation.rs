@@ -1,13 +1,13 @@
-//! Migrates keys after their slots are reassigned to another pool (decision 0010).
+//! Relocates keys after their slots are reassigned to another pool (decision 0010).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
-use cluster_state::{ClusterState, Command, MigrationStats, PoolChange, Pools};
+use cluster_state::{ClusterState, Command, PoolChange, Pools, RelocationStats};
 use futures_util::future::BoxFuture;
-use store::{MigrationPass, MigrationPassStats, SlotPool, Store};
+use store::{RelocationPass, RelocationPassStats, SlotPool, Store};
 use support::Backoff;
 use tokio::time::{Instant, sleep};
 
@@ -18,25 +18,25 @@ use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 /// open upload.
 const STALLED_DELAY_MAX: Duration = Duration::from_secs(20);
 
-/// Returns each slot's owning pool and, during a migration, its previous pool.
+/// Returns each slot's owning pool and, during a relocation, its previous pool.
 pub fn slot_owners(pools: &Pools) -> Vec<SlotPool> {
     let owner = |(slot, pool): (u16, &u16)| SlotPool {
         pool: *pool,
-        migrating_from: pools.migrations.get(&slot).copied(),
+        relocating_from: pools.relocations.get(&slot).copied(),
     };
     (0..).zip(&pools.slot_owners).map(owner).collect()
 }
 
-/// Moves the keys of this process's migrating slots, and records finished slots in the cluster
+/// Moves the keys of this process's relocating slots, and records finished slots in the cluster
 /// state. Never returns.
-pub fn run_migration(
+pub fn run_relocation(
     runner: Arc<JobRunner>,
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let poll_interval = runner.config.current().poll_interval;
-        let job = MigrationJob {
+        let job = RelocationJob {
             cluster_state: &cluster_state,
             store: &store,
             poll_interval,
@@ -50,27 +50,27 @@ pub fn run_migration(
     })
 }
 
-struct MigrationJob<'a> {
+struct RelocationJob<'a> {
     cluster_state: &'a ClusterState,
     store: &'a Store,
     poll_interval: Duration,
     checkpoint: LocalCheckpoint<IndexPosition>,
     backoff: Backoff,
     not_before: Instant,
-    pass: Option<MigrationPass<'a>>,
+    pass: Option<RelocationPass<'a>>,
     /// When the last pass started, in Unix milliseconds.
     started_ms: u64,
 }
 
-impl MigrationJob<'_> {
+impl RelocationJob<'_> {
     fn has_work(&self) -> bool {
-        self.store.migrator().has_work() && !self.cluster_state.view().pools.is_migration_paused()
+        self.store.relocator().has_work() && !self.cluster_state.view().pools.is_relocation_paused()
     }
 
     /// Adds the moves since the last report to the totals in the cluster state.
     async fn report_moves(&self) {
         for (pool, [objects, versions, bytes]) in self.store.counters().take_unreported_moves() {
-            let moved = MigrationStats {
+            let moved = RelocationStats {
                 objects,
                 versions,
                 bytes,
@@ -79,30 +79,30 @@ impl MigrationJob<'_> {
             };
             let progress = Command::Pools(PoolChange::Progress { pool, moved });
             if let Err(error) = self.cluster_state.propose(progress).await {
-                tracing::debug!(pool, %error, "failed to report pool migration progress");
+                tracing::debug!(pool, %error, "failed to report pool relocation progress");
             }
         }
     }
 
-    async fn finish_slots(&self, stats: &MigrationPassStats) -> Result<(), JobError> {
+    async fn finish_slots(&self, stats: &RelocationPassStats) -> Result<(), JobError> {
         if !stats.finished_slots.is_empty() {
             let finished = stats.finished_slots.iter();
             let slots = finished
                 .map(|(slot, grant)| (slot.number(), grant.as_u64()))
                 .collect();
             self.cluster_state
-                .propose(Command::Pools(PoolChange::FinishMigration { slots }))
+                .propose(Command::Pools(PoolChange::FinishRelocation { slots }))
                 .await?;
             tracing::info!(
                 slots = stats.finished_slots.len(),
-                "finished migrating slots"
+                "finished relocating slots"
             );
         }
         Ok(())
     }
 }
 
-impl Job for MigrationJob<'_> {
+impl Job for RelocationJob<'_> {
     async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
         while self.pass.is_none() {
             sleep(self.poll_interval).await;
@@ -118,12 +118,12 @@ impl Job for MigrationJob<'_> {
                     .cluster_state
                     .view()
                     .pools
-                    .migrations
+                    .relocations
                     .values()
                     .copied()
                     .collect();
                 progress.set(*done, Extent::PoolKeys(sources));
-                self.pass = Some(self.store.migrator().pass(position.as_deref()));
+                self.pass = Some(self.store.relocator().pass(position.as_deref()));
                 self.started_ms = self.cluster_state.now().as_millis();
             }
         }
@@ -150,7 +150,7 @@ impl Job for MigrationJob<'_> {
             tracing::info!(
                 moved = stats.moved,
                 remaining = stats.remaining,
-                "migrating keys between pools"
+                "relocating keys between pools"
             );
         }
         if stats.moved == 0 && stats.finished_slots.is_empty() {
@@ -164,7 +164,7 @@ impl Job for MigrationJob<'_> {
     }
 
     async fn checkpoint(&mut self, progress: &Progress) -> Result<(), JobError> {
-        let position = self.pass.as_ref().map(MigrationPass::position);
+        let position = self.pass.as_ref().map(RelocationPass::position);
         self.checkpoint
             .save(self.store, IndexPosition::new(position, progress))
             .await?;

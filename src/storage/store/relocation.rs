@@ -1,11 +1,11 @@
-//! Determines which set owns a key while its slot migrates between pools (decision 0010).
+//! Determines which set owns a key while its slot relocates between pools (decision 0010).
 //!
 //! Such a key has a source and a target set, and belongs to the source for as long as that has a
 //! live version. Before the leaseholder changes the key, it ensures that only one set has, or can
 //! ever reveal, any version. Moving the key is such a change: all versions are copied before any is
 //! deleted. After a crash, the set with more versions is therefore authoritative.
 
-pub(crate) mod relocate;
+pub(crate) mod versions;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -26,9 +26,9 @@ use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 
-/// A migrating key with its source and target sets.
+/// A relocating key with its source and target sets.
 #[derive(Clone)]
-pub(crate) struct KeyMigration {
+pub(crate) struct KeyRelocation {
     pub(crate) source: Arc<ErasureSet>,
     pub(crate) target: Arc<ErasureSet>,
     pub(crate) bucket: BucketId,
@@ -86,8 +86,8 @@ pub(crate) async fn newest_upload(
     Ok(newest)
 }
 
-/// One of a migrating key's two sets, locked and with the result of a fenced read.
-pub(crate) struct MigrationSide<'a> {
+/// One of a relocating key's two sets, locked and with the result of a fenced read.
+pub(crate) struct RelocationSide<'a> {
     pub(crate) set: &'a Arc<ErasureSet>,
     loc: &'a KeyLocation,
     pub(crate) guard: KeyGuard,
@@ -96,7 +96,7 @@ pub(crate) struct MigrationSide<'a> {
     pub(crate) all_responded: bool,
 }
 
-impl KeyMigration {
+impl KeyRelocation {
     pub(crate) fn key_location(&self) -> KeyLocation {
         KeyLocation::new(RecordKey::object(self.bucket, &self.key), &self.location, 0)
     }
@@ -114,9 +114,9 @@ impl KeyMigration {
     pub(crate) async fn read_both<'a>(
         &'a self,
         loc: &'a KeyLocation,
-    ) -> Result<(MigrationSide<'a>, MigrationSide<'a>), Error> {
-        let source = MigrationSide::lock_and_read(&self.source, loc).await?;
-        let target = MigrationSide::lock_and_read(&self.target, loc).await?;
+    ) -> Result<(RelocationSide<'a>, RelocationSide<'a>), Error> {
+        let source = RelocationSide::lock_and_read(&self.source, loc).await?;
+        let target = RelocationSide::lock_and_read(&self.target, loc).await?;
         source.advance_past(&target)?;
         target.advance_past(&source)?;
         Ok((source, target))
@@ -125,8 +125,8 @@ impl KeyMigration {
     /// Selects the set that owns the key, and purges the key from the other.
     pub(crate) async fn choose_owner(
         &self,
-        source: &MigrationSide<'_>,
-        target: &MigrationSide<'_>,
+        source: &RelocationSide<'_>,
+        target: &RelocationSide<'_>,
     ) -> Result<&Arc<ErasureSet>, Error> {
         let (in_source, in_target) = (source.live_versions(), target.live_versions());
         let same = |one: &RecordHeader, other: &RecordHeader| {
@@ -134,7 +134,7 @@ impl KeyMigration {
         };
         let source_has = |header: &RecordHeader| in_source.iter().any(|other| same(header, other));
         let created_seq = source.max_created_seq().max(target.max_created_seq());
-        // If the migration was reversed, the source may have an unseen partial copy from an earlier
+        // If the relocation was reversed, the source may have an unseen partial copy from an earlier
         // lease.
         let mut copied = target.all_versions();
         copied.retain(|header| {
@@ -190,11 +190,11 @@ impl KeyMigration {
     }
 }
 
-impl<'a> MigrationSide<'a> {
+impl<'a> RelocationSide<'a> {
     async fn lock_and_read(set: &'a Arc<ErasureSet>, loc: &'a KeyLocation) -> Result<Self, Error> {
         debug_assert!(
             set.leaseholder.is_pinned(loc.slot),
-            "migrating key is accessed without a pinned lease"
+            "relocating key is accessed without a pinned lease"
         );
         let guard = set.leaseholder.lock(&loc.record_key).await?;
         let (record_key, slot, all) = (&loc.record_key, loc.slot, VersionSelector::All);
@@ -247,7 +247,7 @@ impl<'a> MigrationSide<'a> {
     /// The sets count independently, and a barrier may name a version of either as its predecessor.
     /// If an interrupted record here had the same number, the barrier would wrongly prove it
     /// committed.
-    pub(crate) fn advance_past(&self, other: &MigrationSide<'_>) -> Result<(), Error> {
+    pub(crate) fn advance_past(&self, other: &RelocationSide<'_>) -> Result<(), Error> {
         if is_rule_disabled(ProtocolRule::SequencePastOtherSet) {
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! A slot without live keys finishes its migration in one pass, even if a source drive is slow.
+//! A slot without live keys finishes its relocation in one pass, even if a source drive is slow.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::fixture::{
     Fixture, delete, deployment, grant, headers, put, quiesce, record_key, slot_of,
 };
 use crate::lease_change::HookedDrive;
-use crate::migration::{all_slots_in, run_pass};
+use crate::relocation::{all_slots_in, run_pass};
 use crate::uploads::{abort, create};
 
 /// Longer than the move of a key waits for all drives.
@@ -24,12 +24,12 @@ async fn assert_finishes_in_one_pass(source: &Fixture) {
     let store = Store::new(deployment(), sets, StoreServices::fixture());
     store.set_slot_pools(&all_slots_in(1, Some(0)));
     grant(&store, 2);
-    let stats = run_pass(store.migrator()).await;
+    let stats = run_pass(store.relocator()).await;
     assert_eq!(stats.finished_slots.len(), usize::from(Slot::COUNT));
 }
 
 #[tokio::test(start_paused = true)]
-async fn closed_upload_does_not_delay_migration() {
+async fn closed_upload_does_not_delay_relocation() {
     let source = Fixture::new(2, 2);
     let store = source.store(1);
     let id = create(&store, "k").await.unwrap();
@@ -40,7 +40,7 @@ async fn closed_upload_does_not_delay_migration() {
 
 /// Each drive drops the record that a tombstone superseded at a different time.
 #[tokio::test(start_paused = true)]
-async fn superseded_record_does_not_delay_migration() {
+async fn superseded_record_does_not_delay_relocation() {
     for dropped_by in [0, 1] {
         let source = Fixture::new(2, 2);
         let store = source.store(1);

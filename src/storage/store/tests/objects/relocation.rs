@@ -1,4 +1,4 @@
-//! Keys whose slot migrates between pools during client activity.
+//! Keys whose slot relocates between pools during client activity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -31,11 +31,11 @@ struct TwoPools {
 /// The expected versions of each key, newest first.
 type Model = BTreeMap<&'static str, Vec<(VersionId, Vec<u8>)>>;
 
-pub(crate) fn all_slots_in(pool: u16, migrating_from: Option<u16>) -> Vec<SlotPool> {
+pub(crate) fn all_slots_in(pool: u16, relocating_from: Option<u16>) -> Vec<SlotPool> {
     vec![
         SlotPool {
             pool,
-            migrating_from
+            relocating_from
         };
         1024
     ]
@@ -169,19 +169,19 @@ async fn check(store: &Store, model: &Model, label: &str) {
 }
 
 /// Moves keys until nothing is left to move.
-async fn migrate_all(store: &Store, label: &str) {
+async fn relocate_all(store: &Store, label: &str) {
     for _ in 0..5 {
-        if run_pass(store.migrator()).await.finished_slots.len() == 1024 {
+        if run_pass(store.relocator()).await.finished_slots.len() == 1024 {
             return;
         }
         quiesce().await;
         run_scan(store, HealDepth::Records).await;
     }
-    panic!("{label}: {:?}", run_pass(store.migrator()).await);
+    panic!("{label}: {:?}", run_pass(store.relocator()).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn migration_is_transparent_to_clients() {
+async fn relocation_is_transparent_to_clients() {
     let pools = TwoPools::new();
     let mut model = pools.fill().await;
     let store = pools.store(2, &all_slots_in(1, Some(0)));
@@ -192,10 +192,10 @@ async fn migration_is_transparent_to_clients() {
     assert!(TwoPools::is_absent(&pools.new, "versions").await);
     assert!(TwoPools::is_absent(&pools.old, "fresh").await);
     check(&store, &model, "under way").await;
-    let first = run_pass(store.migrator()).await;
+    let first = run_pass(store.relocator()).await;
     assert_eq!((first.moved, first.remaining), (5, 0), "in one pass");
     check(&store, &model, "moved").await;
-    migrate_all(&store, "all").await;
+    relocate_all(&store, "all").await;
     check(&store, &model, "moved").await;
     for name in model.keys() {
         assert!(TwoPools::is_absent(&pools.old, name).await, "{name}");
@@ -225,7 +225,7 @@ async fn migration_is_transparent_to_clients() {
 
 /// The version must reference the part's files from after the re-encoding.
 #[tokio::test(start_paused = true)]
-async fn migration_survives_target_drive_failure_while_copying_parts() {
+async fn relocation_survives_target_drive_failure_while_copying_parts() {
     let pools = TwoPools::new();
     let (before, bytes) = (pools.store(1, &[]), content(3_000, 1));
     let id = create(&before, "k").await.unwrap();
@@ -241,7 +241,7 @@ async fn migration_survives_target_drive_failure_while_copying_parts() {
         drives[2].inject_fault(Fault::Offline);
         drives[2].crash();
     };
-    let (stats, ()) = tokio::join!(run_pass(store.migrator()), fail_drive);
+    let (stats, ()) = tokio::join!(run_pass(store.relocator()), fail_drive);
     assert_eq!(stats.moved, 1);
     assert_eq!(find(&store, "k").await.unwrap().header.geometry.parity(), 2);
     assert_eq!(get(&store, "k").await, Ok(bytes));
@@ -258,7 +258,7 @@ async fn open_upload_keeps_key_in_source_pool() {
     let first = part(&before, "a", done, 1, &content(140 << 10, 1)).await;
     drop(before);
     let store = pools.store(2, &all_slots_in(1, Some(0)));
-    assert_eq!(run_pass(store.migrator()).await.finished_slots.len(), 1022);
+    assert_eq!(run_pass(store.relocator()).await.finished_slots.len(), 1022);
     put(&store, "a", &content(200 << 10, 3)).await;
     assert!(
         TwoPools::is_absent(&pools.new, "a").await,
@@ -270,7 +270,7 @@ async fn open_upload_keeps_key_in_source_pool() {
         .unwrap();
     abort(&store, "b", aborted).await.unwrap();
     quiesce().await;
-    migrate_all(&store, "uploads").await;
+    relocate_all(&store, "uploads").await;
     let full_content = [content(140 << 10, 1), b"end".to_vec()].concat();
     assert!(get(&store, "a").await == Ok(full_content));
     assert!(TwoPools::is_absent(&pools.old, "a").await);
@@ -316,15 +316,15 @@ async fn interrupted_upload_creation_does_not_hide_later_upload() {
     // Nor does it redirect the shards of a later write to the source pool.
     let bytes = content(200 << 10, 2);
     put(&store, "k", &bytes).await;
-    migrate_all(&store, "k").await;
+    relocate_all(&store, "k").await;
     assert_eq!(open_uploads(&store).await, 0);
     assert!(get(&store, "k").await == Ok(bytes));
 }
 
 /// The scan sees no object and, a page later, no open upload. That must not finish the slot's
-/// migration.
+/// relocation.
 #[tokio::test(start_paused = true)]
-async fn upload_completed_behind_migration_scan_is_moved() {
+async fn upload_completed_behind_relocation_scan_is_moved() {
     let pools = TwoPools::new();
     let before = pools.store(1, &[]);
     let id = create(&before, "a").await.unwrap();
@@ -336,7 +336,7 @@ async fn upload_completed_behind_migration_scan_is_moved() {
     quiesce().await;
     drop(before);
     let store = pools.store(2, &all_slots_in(1, Some(0)));
-    let mut pass = store.migrator().pass(None);
+    let mut pass = store.relocator().pass(None);
     while pass.stats().visited == 0 {
         pass.step().await;
     }
@@ -348,14 +348,14 @@ async fn upload_completed_behind_migration_scan_is_moved() {
         .iter()
         .any(|(slot, _)| *slot == slot_of("a"));
     assert!(!has_ended || TwoPools::is_absent(&pools.old, "a").await);
-    migrate_all(&store, "the rest").await;
+    relocate_all(&store, "the rest").await;
     assert!(TwoPools::is_absent(&pools.old, "a").await);
     assert_eq!(get(&store, "a").await, Ok(b"bytes".to_vec()));
 }
 
 /// A drive that resumes after a corrupt range does not count as fully scanned.
 #[tokio::test(start_paused = true)]
-async fn migration_does_not_finish_after_scan_with_gaps() {
+async fn relocation_does_not_finish_after_scan_with_gaps() {
     let pools = TwoPools::new();
     let before = pools.store(1, &[]);
     for name in ["a", "b"] {
@@ -366,8 +366,8 @@ async fn migration_does_not_finish_after_scan_with_gaps() {
     let header = headers(drive, "a").await[0];
     assert!(drive.corrupt_index_entry(&record_key("a"), header.created_seq, header.seq));
     let store = pools.store(2, &all_slots_in(1, Some(0)));
-    assert!(run_pass(store.migrator()).await.finished_slots.is_empty());
-    migrate_all(&store, "healed").await;
+    assert!(run_pass(store.relocator()).await.finished_slots.is_empty());
+    relocate_all(&store, "healed").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -413,7 +413,7 @@ async fn pool_map_change_during_listing_omits_no_upload_or_part() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn late_migration_tombstone_is_harmless_after_copy_is_rolled_back() {
+async fn late_relocation_tombstone_is_harmless_after_copy_is_rolled_back() {
     for size in [99, 200 << 10] {
         let (pools, bytes) = (TwoPools::new(), content(size, 1));
         put(&pools.store(1, &[]), "k", &bytes).await;
@@ -433,7 +433,7 @@ async fn late_migration_tombstone_is_harmless_after_copy_is_rolled_back() {
         assert!(TwoPools::is_absent(&pools.new, "k").await);
         marked[0].clear_fault(Fault::Offline);
         let store = pools.store(4, &slot_pools);
-        migrate_all(&store, "k").await;
+        relocate_all(&store, "k").await;
         let read = get(&store, "k").await;
         assert!(read.expect("object is lost") == bytes, "{size}");
     }
@@ -443,11 +443,11 @@ async fn late_migration_tombstone_is_harmless_after_copy_is_rolled_back() {
 #[should_panic(expected = "object is lost: NoSuchKey")]
 fn copy_rollback_without_recommit_is_caught() {
     quorum::disable_rule(ProtocolRule::RecommitBeforeCopyRollback);
-    late_migration_tombstone_is_harmless_after_copy_is_rolled_back();
+    late_relocation_tombstone_is_harmless_after_copy_is_rolled_back();
 }
 
 #[tokio::test(start_paused = true)]
-async fn interrupted_copy_stays_hidden_after_migration_is_reversed() {
+async fn interrupted_copy_stays_hidden_after_relocation_is_reversed() {
     let pools = TwoPools::new();
     put(&pools.store(1, &all_slots_in(1, None)), "k", b"first").await;
     quiesce().await;
@@ -465,7 +465,7 @@ async fn interrupted_copy_stays_hidden_after_migration_is_reversed() {
         .for_each(|drive| drive.clear_fault(Fault::Offline));
     let store = pools.store(4, &reversed);
     let acknowledged = if written.is_ok() { "second" } else { "first" };
-    // Read before a migration pass cleans up. Any two of the remaining drives include one with the
+    // Read before a relocation pass cleans up. Any two of the remaining drives include one with the
     // copy.
     let without = fail_other_drive(&pools.old, &offline);
     assert_eq!(
@@ -474,7 +474,7 @@ async fn interrupted_copy_stays_hidden_after_migration_is_reversed() {
         "stale read"
     );
     without.clear_fault(Fault::Offline);
-    migrate_all(&store, "k").await;
+    relocate_all(&store, "k").await;
     assert_eq!(get(&store, "k").await, Ok(acknowledged.into()));
 }
 
@@ -482,10 +482,10 @@ async fn interrupted_copy_stays_hidden_after_migration_is_reversed() {
 #[should_panic(expected = "stale read")]
 fn keeping_hidden_copy_is_caught() {
     quorum::disable_rule(ProtocolRule::PurgeHiddenCopies);
-    interrupted_copy_stays_hidden_after_migration_is_reversed();
+    interrupted_copy_stays_hidden_after_relocation_is_reversed();
 }
 
-/// Interrupts the move of an object and its delete marker, then reverses the migration. The process
+/// Interrupts the move of an object and its delete marker, then reverses the relocation. The process
 /// that deletes the copies crashes after `commits` single-drive commits.
 async fn check_reversal_keeps_object_deleted(commits: usize) {
     let pools = TwoPools::new();
@@ -503,7 +503,7 @@ async fn check_reversal_keeps_object_deleted(commits: usize) {
     with_copy[0].inject_fault(Fault::Offline);
     let reversed = all_slots_in(1, Some(0));
     let mover = pools.crashing_store(3, &reversed, commits);
-    run_pass(mover.migrator()).await;
+    run_pass(mover.relocator()).await;
     drop(mover);
     with_copy[0].clear_fault(Fault::Offline);
     fail_other_drive(&pools.old, &with_copy);
@@ -561,10 +561,10 @@ fn purging_only_delete_marker_is_caught() {
     interrupted_copy_does_not_outlive_copy_of_its_delete_marker();
 }
 
-/// Migrates the only key in epoch 2, and crashes after `commits` single-drive commits.
+/// Relocates the only key in epoch 2, and crashes after `commits` single-drive commits.
 async fn interrupt_move(pools: &TwoPools, slot_pools: &[SlotPool], commits: usize) {
     let mover = pools.crashing_store(2, slot_pools, commits);
-    assert_eq!(run_pass(mover.migrator()).await.remaining, 1);
+    assert_eq!(run_pass(mover.relocator()).await.remaining, 1);
 }
 
 /// Returns the drives that have a record of this kind for the key `k`.
@@ -586,12 +586,12 @@ enum AfterCrash {
     Write,
     /// Every key is deleted, or loses its oldest version.
     Delete,
-    /// The migration is reversed.
+    /// The relocation is reversed.
     Reverse,
 }
 
 #[tokio::test(start_paused = true)]
-async fn crash_at_any_point_of_migration_loses_and_resurrects_nothing() {
+async fn crash_at_any_point_of_relocation_loses_and_resurrects_nothing() {
     // A read quorum may miss the drives that receive a late commit.
     let late: [(&[usize], &[usize]); 2] = [(&[], &[]), (&[3], &[2])];
     for action in [
@@ -603,7 +603,7 @@ async fn crash_at_any_point_of_migration_loses_and_resurrects_nothing() {
         for (late_old, late_new) in late {
             for writes in (0..).step_by(11) {
                 let label = format!("{action:?} after {writes} writes, {late_new:?}");
-                if run_interrupted_migration(writes, late_old, late_new, action, &label).await {
+                if run_interrupted_relocation(writes, late_old, late_new, action, &label).await {
                     assert!(writes > 60, "{label}");
                     break;
                 }
@@ -612,8 +612,8 @@ async fn crash_at_any_point_of_migration_loses_and_resurrects_nothing() {
     }
 }
 
-/// Returns whether the migration finished before the crash.
-async fn run_interrupted_migration(
+/// Returns whether the relocation finished before the crash.
+async fn run_interrupted_relocation(
     writes: usize,
     late_old: &[usize],
     late_new: &[usize],
@@ -630,7 +630,7 @@ async fn run_interrupted_migration(
     let store = Store::new(deployment(), sets, StoreServices::fixture());
     store.set_slot_pools(&all_slots_in(1, Some(0)));
     grant(&store, 2);
-    let stats = run_pass(store.migrator()).await;
+    let stats = run_pass(store.relocator()).await;
     quiesce().await;
     let survived = write_budget.swap(0, Ordering::Relaxed) > 0;
     drop(store);
@@ -672,7 +672,7 @@ async fn run_interrupted_migration(
         .for_each(|drive| drive.clear_fault(Fault::Offline));
     quiesce().await;
     check(&store, &model, label).await;
-    migrate_all(&store, label).await;
+    relocate_all(&store, label).await;
     check(&store, &model, label).await;
     drop(store);
     let store = pools.store(4, &all_slots_in(slot_pools[0].pool, None));
@@ -713,8 +713,8 @@ fn independent_sequences_in_both_sets_is_caught() {
 }
 
 /// Makes one whole pass.
-pub(crate) async fn run_pass(migrator: store::Migrator<'_>) -> store::MigrationPassStats {
-    let mut pass = migrator.pass(None);
+pub(crate) async fn run_pass(relocator: store::Relocator<'_>) -> store::RelocationPassStats {
+    let mut pass = relocator.pass(None);
     while pass.step().await {}
     pass.stats().clone()
 }
@@ -726,9 +726,9 @@ async fn resumed_pass_finishes_no_slot() {
     put(&pools.store(1, &[]), "k", b"bytes").await;
     quiesce().await;
     let store = pools.store(2, &all_slots_in(1, Some(0)));
-    let mut pass = store.migrator().pass(Some(&[0, 0, u8::MAX]));
+    let mut pass = store.relocator().pass(Some(&[0, 0, u8::MAX]));
     while pass.step().await {}
-    assert_eq!(*pass.stats(), store::MigrationPassStats::default());
+    assert_eq!(*pass.stats(), store::RelocationPassStats::default());
 }
 
 #[tokio::test(start_paused = true)]
@@ -737,7 +737,7 @@ async fn slot_that_starts_moving_behind_the_pass_is_not_finished() {
     let sets = fixtures.iter().map(|(set, pool)| set.set_config(*pool));
     let store = Store::new(deployment(), sets.collect(), Arc::new(NoPeers));
     grant(&store, 1);
-    let mut pass = store.migrator().pass(None);
+    let mut pass = store.relocator().pass(None);
     pass.step().await;
     store.set_slot_pools(&all_slots_in(1, Some(0)));
     grant(&store, 2);
