@@ -17,7 +17,8 @@ fn directory(name: &str) -> PathBuf {
 
 /// Decodes one line of an input file. The escapes are `\\`, `\n`, `\r` and `\xHH`.
 fn unescape(line: &str) -> Option<Vec<u8>> {
-    let (mut bytes, mut input) = (line.bytes(), Vec::new());
+    let mut bytes = line.bytes();
+    let mut input = Vec::new();
     while let Some(byte) = bytes.next() {
         input.push(match byte {
             b'\\' => match bytes.next()? {
@@ -80,7 +81,9 @@ fn no_corpus_input_panics() {
 
 #[test]
 fn every_input_file_belongs_to_a_target() {
-    let names = targets::ALL.iter().map(|it| format!("{}.txt", it.name));
+    let names = targets::ALL
+        .iter()
+        .map(|target| format!("{}.txt", target.name));
     let expected: BTreeSet<String> = names.collect();
     for kind in ["seeds", "corpus"] {
         let files = fs::read_dir(directory(kind)).unwrap();

@@ -24,7 +24,8 @@ pub(super) fn gossip(input: &[u8]) -> Option<()> {
     let runtime = runtime.enable_time().start_paused(true).build();
     runtime.expect("a runtime starts").block_on(async {
         let nodes = [1, 2, 3].map(NodeId::new);
-        let (name, transport) = ("cluster".to_owned(), Arc::new(DiscardingTransport));
+        let name = "cluster".to_owned();
+        let transport = Arc::new(DiscardingTransport);
         let membership =
             Membership::start(nodes[0], StartId::new(1), name, nodes.into(), transport);
         let membership = membership.await.expect("gossip starts");
@@ -58,7 +59,8 @@ fn check_state_encoding(state: &State) {
 
 /// Applies one JSON command per line, and checks that the resulting state survives a snapshot.
 pub(super) fn raft_commands(input: &[u8]) -> Option<()> {
-    let (mut state, mut all_applied) = (State::default(), true);
+    let mut state = State::default();
+    let mut all_applied = true;
     for (index, line) in (1..).zip(input.split(|byte| *byte == b'\n')) {
         let command: Command = serde_json::from_slice(line).ok()?;
         all_applied &= state.apply(index, &command).is_ok();
@@ -89,7 +91,8 @@ pub(super) fn state_backup(input: &[u8]) -> Option<()> {
 pub(super) fn secret_shares(input: &[u8]) -> Option<()> {
     let (threshold, mask) = input.split_first()?;
     Share::decode(mask);
-    let (secret, mut mask) = (ClusterSecret::from_bytes([7; 32]), mask.iter());
+    let secret = ClusterSecret::from_bytes([7; 32]);
+    let mut mask = mask.iter();
     let shares = (0..4).filter_map(|index| {
         let mut bytes = secret.share(index, threshold % 4 + 1).encode();
         bytes.iter_mut().zip(&mut mask).for_each(|(a, b)| *a ^= b);
@@ -117,10 +120,8 @@ pub(super) fn envelope(input: &[u8]) -> Option<()> {
     let envelope = Envelope::from_bytes(input).ok()?;
     assert_eq!(envelope.to_bytes(), input);
 
-    let (deployment, key) = (
-        DeploymentId::from_bytes([1; 16]),
-        ObjectKey::parse("key").ok()?,
-    );
+    let deployment = DeploymentId::from_bytes([1; 16]);
+    let key = ObjectKey::parse("key").ok()?;
     let context = EnvelopeContext::new(deployment, BucketId::from_u64(1), &key, []);
     let outer = KeyEncryptionKey::new([2; 32]);
     assert!(envelope.unwrap_key(&outer, &context).is_err());

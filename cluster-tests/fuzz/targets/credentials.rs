@@ -28,7 +28,8 @@ fn signer() -> Signer {
 
 /// Verifies a request's signature of either version. Returns `None` for an anonymous request.
 fn verify(head: &Head, secret: &str) -> Result<Option<VerifiedSignature>, Error> {
-    let (view, secret) = (head.view(), SecretKey::new(secret));
+    let view = head.view();
+    let secret = SecretKey::new(secret);
     match SignatureClaim::parse(&view)? {
         SignatureClaim::Anonymous => PayloadHash::for_anonymous(view.headers).map(|_| None),
         SignatureClaim::V4(claim) => {

@@ -33,7 +33,8 @@ impl Target {
     pub(crate) fn run(&self, input: &[u8]) -> bool {
         let mut accepted = false;
         let usage = allocation_counter::measure(|| accepted = (self.check)(input).is_some());
-        let (name, peak) = (self.name, usage.bytes_max);
+        let name = self.name;
+        let peak = usage.bytes_max;
         assert!(
             peak <= self.heap_bytes_max,
             "{name} used {peak} bytes at its peak"

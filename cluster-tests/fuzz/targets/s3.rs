@@ -70,7 +70,8 @@ fn owner() -> Owner {
 pub(super) fn request(input: &[u8]) -> Option<()> {
     const SIZE: u64 = 1000;
     let head = Head::parse(input)?;
-    let (view, domains) = (head.view(), Domains::new(["s3.test"]));
+    let view = head.view();
+    let domains = Domains::new(["s3.test"]);
     let request = match s3_types::parse(view.method, view.path, view.query, view.headers, &domains)
     {
         Ok(request) => request,
@@ -99,7 +100,8 @@ fn decode_chunks(
     body: &[u8],
     piece_len: usize,
 ) -> Result<(Vec<u8>, Vec<ChunkEvent>), ErrorCode> {
-    let (mut data, mut events) = (Vec::new(), Vec::new());
+    let mut data = Vec::new();
+    let mut events = Vec::new();
     for piece in body.chunks(piece_len) {
         let mut piece = Bytes::copy_from_slice(piece);
         while let Some(event) = decoder.next(&mut piece).map_err(|error| error.code)? {
@@ -247,7 +249,8 @@ pub(super) fn post_form(input: &[u8]) -> Option<()> {
     let (piece_len, input) = input.split_first()?;
     let piece_len = usize::from(*piece_len) + 1;
     let mut lines = input.splitn(2, |byte| *byte == b'\n');
-    let (content_type, body) = (HeaderValue::from_bytes(lines.next()?).ok()?, lines.next()?);
+    let content_type = HeaderValue::from_bytes(lines.next()?).ok()?;
+    let body = lines.next()?;
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, content_type)]);
     let form = Form::parse(&headers, body).ok()??;
     for len in (0..body.len()).step_by(piece_len).take(8) {

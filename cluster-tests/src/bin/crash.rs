@@ -164,7 +164,8 @@ fn main() -> Result<()> {
         Command::Syncs { server, data } => {
             fs::create_dir_all(&data)?;
             let data = fs::canonicalize(data)?;
-            let (bodies, traced) = (Bodies::new(), ServerProcess::new(&server, &data)?);
+            let bodies = Bodies::new();
+            let traced = ServerProcess::new(&server, &data)?;
             let runtime = Builder::new_multi_thread().enable_all().build()?;
             runtime.block_on(syncs::run(traced, &data, &bodies))?;
             print_line("the syncs of a PUT match the golden file");
@@ -195,9 +196,10 @@ fn main() -> Result<()> {
 
 fn run_steps(args: &StepsArgs) -> Result<()> {
     let seed = choose_seed(args.seed)?;
-    let crash = match args.power {
-        true => CrashMode::Power,
-        false => CrashMode::Kill,
+    let crash = if args.power {
+        CrashMode::Power
+    } else {
+        CrashMode::Kill
     };
     let new_worker = |number: u64| {
         let dir = args.data.join(number.to_string());
@@ -212,18 +214,21 @@ fn run_steps(args: &StepsArgs) -> Result<()> {
     let workers = (1..=args.lanes).map(new_worker).collect::<Result<_>>()?;
     let report = steps::run(workers, cases(args.every, seed), print_line);
     let report = report.with_context(|| format!("data kept in {}", args.data.display()))?;
-    let (mut crashes, mut missed) = (0, 0);
+    let mut crashes = 0;
+    let mut missed = 0;
     for (operation, (crashed, unreached)) in &report.operations {
         print_line(&format!(
             "{operation}: {crashed} crashes, {unreached} failpoints not reached"
         ));
-        (crashes, missed) = (crashes + crashed, missed + unreached);
+        crashes += crashed;
+        missed += unreached;
     }
     let lost = report
         .violations
         .iter()
         .filter(|violation| matches!(violation, Violation::Inconsistent(_)));
-    let (lost, violations) = (lost.count(), report.violations.len());
+    let lost = lost.count();
+    let violations = report.violations.len();
     print_line(&format!(
         "{crashes} crashes, {missed} failpoints not reached, {lost} lost or wrong, {} refused",
         violations - lost
@@ -346,7 +351,8 @@ impl CrashTest {
                 counts.failed += 1;
             }
         }
-        let (lost, unavailable) = (counts.lost, counts.unavailable);
+        let lost = counts.lost;
+        let unavailable = counts.unavailable;
         print_line(&format!("{lost} lost or wrong, {unavailable} refused"));
         print_line(&format!(
             "{} passed, {} failed",

@@ -18,7 +18,8 @@ pub async fn list_objects(
     connection: &mut Connection,
     prefix: &str,
 ) -> Result<ListedObjects, Violation> {
-    let (mut objects, mut last) = (ListedObjects::new(), String::new());
+    let mut objects = ListedObjects::new();
+    let mut last = String::new();
     loop {
         let text = fetch_page(connection, prefix, &last)
             .await
@@ -43,7 +44,8 @@ async fn fetch_page(
     prefix: &str,
     after: &str,
 ) -> Result<String, String> {
-    let (path, query) = (format!("/{BUCKET}"), page_query(prefix, after));
+    let path = format!("/{BUCKET}");
+    let query = page_query(prefix, after);
     let request = Request {
         query: &query,
         ..Request::new("GET", &path)
@@ -89,7 +91,8 @@ mod tests {
         assert!(parse_entries("<Contents><Key>a</Key><ETag>x</ETag></Contents>").is_err());
         let page = "<Contents><Key>a</Key><ETag>&quot;x&quot;</ETag><Size>3</Size></Contents><Contents>\
             <Key>b</Key><Size>4</Size><ETag>\"y\"</ETag></Contents>";
-        let (a, b) = (("a".into(), 3, "x".into()), ("b".into(), 4, "y".into()));
+        let a = ("a".into(), 3, "x".into());
+        let b = ("b".into(), 4, "y".into());
         assert_eq!(parse_entries(page), Ok(vec![a, b]));
     }
 }

@@ -95,7 +95,9 @@ impl Oracle {
 
     /// Returns the MD5 of `size` bytes of body `id`, starting at offset `from`.
     pub fn md5(&self, id: u64, from: u64, size: u64) -> [u8; 16] {
-        let (seed, mut md5, mut offset) = (self.body_seed(id), Md5::new(), 0);
+        let seed = self.body_seed(id);
+        let mut md5 = Md5::new();
+        let mut offset = 0;
         while offset < size {
             let chunk = self.bodies.chunk(seed, from + offset, size - offset);
             md5.update(&chunk);
@@ -376,7 +378,8 @@ mod tests {
     #[test]
     fn observing_one_concurrent_write_rules_out_the_other() {
         let mut oracle = Oracle::new(1, Bodies::new());
-        let (one, two) = (oracle.begin("k", Some(10)), oracle.begin("k", Some(20)));
+        let one = oracle.begin("k", Some(10));
+        let two = oracle.begin("k", Some(20));
         oracle.acknowledge("k", one);
         oracle.acknowledge("k", two);
         oracle.observe("k", Some(BodySpec::single_part(one, 10)));

@@ -217,7 +217,8 @@ impl ServerProcess {
     /// Fails if the metrics cannot be read or the wait times out.
     pub async fn wait_until_idle(&self, bodies: &Bodies) -> Result<()> {
         let started = Instant::now();
-        let (mut previous, mut since) = (None, started);
+        let mut previous = None;
+        let mut since = started;
         loop {
             let healed = self
                 .metric(bodies, "cluster", "sarsen_heal_complete")
@@ -225,7 +226,8 @@ impl ServerProcess {
             let batches = "sarsen_node_drive_log_batches_total";
             let now = (healed, self.metric(bodies, "node", batches).await?);
             if previous != Some(now) {
-                (previous, since) = (Some(now), Instant::now());
+                previous = Some(now);
+                since = Instant::now();
             }
             if now.0 > 0.0 && since.elapsed() >= IDLE_PERIOD {
                 return Ok(());

@@ -64,7 +64,8 @@ pub fn object_path(key: &str) -> String {
 ///
 /// See [`send`].
 pub async fn copy(connection: &mut Connection, from: &str, to: &str) -> Result<(), RequestError> {
-    let (from, to) = (object_path(from), object_path(to));
+    let from = object_path(from);
+    let to = object_path(to);
     let request = Request {
         copy_source: Some(&from),
         ..Request::new("PUT", &to)
@@ -109,10 +110,8 @@ pub async fn upload_part(
     body: Body<'_>,
 ) -> Result<(), RequestError> {
     let UploadRef { key, id } = name;
-    let (path, query) = (
-        object_path(key),
-        format!("partNumber={number}&uploadId={id}"),
-    );
+    let path = object_path(key);
+    let query = format!("partNumber={number}&uploadId={id}");
     let request = Request {
         query: &query,
         body,
@@ -134,8 +133,8 @@ pub async fn complete(
 ) -> Result<(), RequestError> {
     let (path, query) = upload_target(name);
     let mut document = "<CompleteMultipartUpload>".to_owned();
-    for (number, md5) in (1..).zip(parts) {
-        let (number, md5): (usize, _) = (number, hex::encode(md5));
+    for (number, md5) in (1_usize..).zip(parts) {
+        let md5 = hex::encode(md5);
         let written = write!(
             document,
             "<Part><PartNumber>{number}</PartNumber><ETag>\"{md5}\"</ETag></Part>"
@@ -267,10 +266,11 @@ fn upload_target(name: &UploadRef) -> (String, String) {
 }
 
 fn expect_element(text: &str, element: &str) -> Result<(), RequestError> {
-    match text.contains(element) {
-        true => Ok(()),
-        false => Err(RequestError::Other(format!(
+    if text.contains(element) {
+        Ok(())
+    } else {
+        Err(RequestError::Other(format!(
             "status 200, but the response lacks {element}: {text}"
-        ))),
+        )))
     }
 }

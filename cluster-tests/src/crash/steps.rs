@@ -143,7 +143,8 @@ impl Worker {
         fake_syncs: bool,
         seed: u64,
     ) -> Result<Self> {
-        let (mut server, trigger) = (ServerProcess::new(binary, dir)?, dir.join("armed"));
+        let mut server = ServerProcess::new(binary, dir)?;
+        let trigger = dir.join("armed");
         server.set_failpoint_file(trigger.clone());
         let bodies = Bodies::new();
         Ok(Self {
@@ -240,9 +241,10 @@ impl Worker {
         let mut connection = self.connection();
         let result = close_uploads(&mut self.oracle, &mut connection, &mut self.rng);
         self.violations.extend(result.await);
-        Ok(match crashed {
-            true => Outcome::Crashed,
-            false => Outcome::NotReached,
+        Ok(if crashed {
+            Outcome::Crashed
+        } else {
+            Outcome::NotReached
         })
     }
 
@@ -312,7 +314,8 @@ impl Worker {
         self.oracle.begin_upload(key);
         let name = requests::create_upload(&mut connection, key).await?;
         let body = self.oracle.upload_created(&name);
-        let (seed, mut from) = (self.oracle.body_seed(body), 0);
+        let seed = self.oracle.body_seed(body);
+        let mut from = 0;
         for (number, size) in (1..).zip(parts) {
             let size = *size;
             let body = Body::Generated { seed, from, size };

@@ -99,7 +99,8 @@ async fn wait_until_idle(trace: &Path) -> Result<()> {
 /// Checks that each new directory's parent was synced after its creation and before the first
 /// object PUT.
 fn check_directory_syncs(trace: &str) -> Result<(), String> {
-    let (mut any_created, mut unsynced) = (false, Vec::new());
+    let mut any_created = false;
+    let mut unsynced = Vec::new();
     for event in parse_events(trace) {
         match event {
             Event::DirCreated(path) => {
@@ -200,10 +201,8 @@ fn group_by_drive(events: &[Event]) -> StepsByDrive {
     let mut steps = StepsByDrive::new();
     for event in events {
         if let Event::FileOp(drive, step) = event {
-            let (all, line) = (
-                steps.entry(drive.clone()).or_default(),
-                format!("  {step}\n"),
-            );
+            let all = steps.entry(drive.clone()).or_default();
+            let line = format!("  {step}\n");
             if !all.ends_with(&line) {
                 *all += &line;
             }
@@ -292,9 +291,10 @@ fn parse_file_op(call: &str) -> Option<(String, String)> {
         .iter()
         .map(|path| Some(normalize_path(split_drive_path(path)?.1)));
     let paths: Vec<String> = paths.collect::<Option<_>>()?;
-    let failed = match result.starts_with('-') {
-        true => " failed",
-        false => "",
+    let failed = if result.starts_with('-') {
+        " failed"
+    } else {
+        ""
     };
     Some((
         drive.to_owned(),
@@ -342,10 +342,8 @@ mod tests {
         lines.push(response.to_owned());
         lines.push("9 recvfrom(39<socket:[1]>, \"PUT /crash/1048576 HT\"..., 8) = 4".to_owned());
         for drive in 1..=4 {
-            let (tmp, shards) = (
-                format!("</t/d{drive}/tmp/a"),
-                format!("</t/d{drive}/shards/c1>"),
-            );
+            let tmp = format!("</t/d{drive}/tmp/a");
+            let shards = format!("</t/d{drive}/shards/c1>");
             let log = format!("27</t/d{drive}/index/log/1.log>");
             lines.extend([
                 format!("{drive} openat(20{tmp}>, \"c1a.70\", O_WRONLY|O_CREAT|O_EXCL, 0600) = 40{tmp}/c1a.70>"),

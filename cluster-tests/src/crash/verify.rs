@@ -243,7 +243,8 @@ fn check_listing(
     let mut violations = Vec::new();
     let known = oracle.keys();
     for key in &known {
-        let (entry, read) = (listed.get(key), seen.get(key.as_str()));
+        let entry = listed.get(key);
+        let read = seen.get(key.as_str());
         let possible = oracle.possible_values(key);
         let matches = |value: &&Option<BodySpec>| match value {
             None => entry.is_none(),

@@ -238,7 +238,9 @@ impl Connection {
         request: &Request<'_>,
         handling: BodyHandling,
     ) -> Result<HttpResponse> {
-        (self.start, self.end, self.has_received) = (0, 0, false);
+        self.start = 0;
+        self.end = 0;
+        self.has_received = false;
         self.send(request).await?;
         let mut head = self.read_head().await?;
         while head.status == 100 {
@@ -356,10 +358,12 @@ impl Connection {
     /// Reads more data into the buffer, compacting it first if it is full.
     async fn fill(&mut self) -> Result<()> {
         if self.start == self.end {
-            (self.start, self.end) = (0, 0);
+            self.start = 0;
+            self.end = 0;
         } else if self.end == self.input.len() {
             self.input.copy_within(self.start..self.end, 0);
-            (self.start, self.end) = (0, self.end - self.start);
+            self.end -= self.start;
+            self.start = 0;
         }
         let free = self.input.get_mut(self.end..).unwrap_or_default();
         let stream = self.stream.as_mut().ok_or(ErrorKind::NotConnected)?;
@@ -393,7 +397,8 @@ impl Connection {
     }
 
     async fn read_object(&mut self, length: u64, seed: u64, check: VerifyMode) -> Result<bool> {
-        let (mut offset, mut intact) = (0, true);
+        let mut offset = 0;
+        let mut intact = true;
         while offset < length {
             if self.start == self.end {
                 self.fill().await?;

@@ -37,7 +37,9 @@ impl Page {
         if !text.contains("<ListBucketResult") {
             return Err("response is not a ListBucketResult".into());
         }
-        let (mut keys, mut first, mut last) = (0, "", "");
+        let mut keys = 0;
+        let mut first = "";
+        let mut last = "";
         for fragment in text.split("<Key>").skip(1) {
             let key = fragment.split('<').next().unwrap_or_default();
             if key <= last {
@@ -61,7 +63,8 @@ impl Page {
 
 /// Returns the query for up to 1,000 keys that start with `prefix` and sort after `key`.
 pub fn page_query(prefix: &str, key: &str) -> String {
-    let (prefix, key) = (encode(prefix), encode(key));
+    let prefix = encode(prefix);
+    let key = encode(key);
     format!("list-type=2&max-keys={PAGE_KEYS}&prefix={prefix}&start-after={key}")
 }
 
@@ -91,9 +94,11 @@ pub struct ListArgs {
 pub async fn run(server: &ServerArgs, args: &ListArgs) -> Result<Report> {
     let mut connection = server.connection(0, &Bodies::new());
     let path = format!("/{}", args.bucket);
-    let (mut token, mut last) = (None::<String>, String::new());
+    let mut token = None::<String>;
+    let mut last = String::new();
     let mut stats = Stats::default();
-    let (started, cpu) = (Instant::now(), process_cpu());
+    let started = Instant::now();
+    let cpu = process_cpu();
     loop {
         let query = query(args, token.as_deref());
         let request = Request {
@@ -135,7 +140,8 @@ pub async fn run(server: &ServerArgs, args: &ListArgs) -> Result<Report> {
         }
         token = page.token;
     }
-    let (wall, cpu) = (started.elapsed(), process_cpu().saturating_sub(cpu));
+    let wall = started.elapsed();
+    let cpu = process_cpu().saturating_sub(cpu);
     Ok(Report::new("list", 0, 1, wall, cpu, stats))
 }
 

@@ -34,7 +34,9 @@ pub(super) async fn perform(
         Op::Page => scrambled % workload.keys.saturating_sub(PAGE_KEYS).max(1),
     };
     let path = workload.path(index);
-    let (seed, size, check) = (bodies.seed(&path), workload.size, workload.check);
+    let seed = bodies.seed(&path);
+    let size = workload.size;
+    let check = workload.check;
     let bytes = match op {
         Op::Put => {
             let request = Request {
@@ -49,10 +51,8 @@ pub(super) async fn perform(
             size
         }
         Op::Get => {
-            let (request, handling) = (
-                Request::new("GET", &path),
-                BodyHandling::Verify { seed, check },
-            );
+            let request = Request::new("GET", &path);
+            let handling = BodyHandling::Verify { seed, check };
             check_body(&send(connection, &request, handling, 200).await?, size)?;
             size
         }
@@ -100,7 +100,8 @@ async fn upload_in_parts(
     let id = encode(element_text(&created, "<UploadId>").ok_or("missing UploadId")?);
     let mut document = "<CompleteMultipartUpload>".to_owned();
     for index in 0..workload.size.div_ceil(workload.part_size) {
-        let (from, number) = (index * workload.part_size, (index + 1).to_string());
+        let from = index * workload.part_size;
+        let number = (index + 1).to_string();
         let size = workload.part_size.min(workload.size - from);
         let query = format!("partNumber={number}&uploadId={id}");
         let request = Request {
@@ -241,7 +242,8 @@ mod tests {
     #[tokio::test]
     async fn range_counts_only_with_the_requested_bytes() {
         let bodies = Bodies::new();
-        let (seed, first) = (bodies.seed("/b/k00000000"), splitmix(&mut 0) % 91);
+        let seed = bodies.seed("/b/k00000000");
+        let first = splitmix(&mut 0) % 91;
         let read = async |status, offset, length| {
             let body = bodies.chunk(seed, offset, length);
             perform_first(Op::Range, 10, &[(status, &body[..])]).await

@@ -181,7 +181,8 @@ pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
     let mut workers = Vec::new();
     for index in 0..threads {
         let clients = workload.clients / threads + usize::from(index < workload.clients % threads);
-        let (shared, ready) = (Arc::clone(&shared), Arc::clone(&ready));
+        let shared = Arc::clone(&shared);
+        let ready = Arc::clone(&ready);
         let body = move || worker(&shared, clients, &ready);
         workers.push(
             thread::Builder::new()
@@ -190,13 +191,15 @@ pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
         );
     }
     ready.wait();
-    let (started, cpu) = (Instant::now(), process_cpu());
+    let started = Instant::now();
+    let cpu = process_cpu();
     let mut stats = Stats::default();
     for worker in workers {
         let part = worker.join().ok().context("a load thread panicked")??;
         stats.merge(part);
     }
-    let (wall, cpu) = (started.elapsed(), process_cpu().saturating_sub(cpu));
+    let wall = started.elapsed();
+    let cpu = process_cpu().saturating_sub(cpu);
     let name = format!("{op:?}").to_lowercase();
     Ok(Report::new(
         &name,

@@ -31,10 +31,12 @@ pub fn pack(files: Files) -> Result<Vec<u8>, S3Error> {
 pub(crate) fn unpack(archive: &[u8]) -> Result<Files, S3Error> {
     let malformed = |_| S3Error::invalid_request("The request body is not a valid zip archive.");
     let mut archive = ZipArchive::new(Cursor::new(archive)).map_err(malformed)?;
-    let (mut files, mut budget) = (Files::new(), UNPACKED_LEN_MAX);
+    let mut files = Files::new();
+    let mut budget = UNPACKED_LEN_MAX;
     for index in 0..archive.len() {
         let mut file = archive.by_index(index).map_err(malformed)?;
-        let (name, mut bytes) = (file.name().to_owned(), Vec::new());
+        let name = file.name().to_owned();
+        let mut bytes = Vec::new();
         // The size declared in the archive cannot be trusted.
         let read = (&mut file).take(budget + 1).read_to_end(&mut bytes);
         read.map_err(|error| malformed(error.into()))?;

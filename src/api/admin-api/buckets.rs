@@ -82,30 +82,30 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
     let cors = bucket
         .cors
         .as_ref()
-        .map(|it| (CORS, s3_types::cors_configuration(it)));
-    let block = bucket.public_access_block.map(|it| {
+        .map(|rules| (CORS, s3_types::cors_configuration(rules)));
+    let block = bucket.public_access_block.map(|block| {
         (
             PUBLIC_ACCESS_BLOCK,
-            s3_types::public_access_block_configuration(it),
+            s3_types::public_access_block_configuration(block),
         )
     });
     let ownership = bucket
         .ownership
-        .map(|it| (OWNERSHIP, s3_types::ownership_controls(it)));
+        .map(|ownership| (OWNERSHIP, s3_types::ownership_controls(ownership)));
     let tags = TagSet::new(bucket.tags.clone(), TagTarget::Bucket)?;
     let tags = (!tags.is_empty()).then(|| (TAGS, s3_types::tagging(&tags)));
     let policy = bucket.policy.clone().map(|policy| (POLICY, policy));
     let encryption =
-        bucket_encryption(bucket).map(|it| (ENCRYPTION, encryption_configuration(&it)));
+        bucket_encryption(bucket).map(|config| (ENCRYPTION, encryption_configuration(&config)));
     let quota = BucketQuota::from_limits(bucket.quota, bucket.object_quota)
-        .map(|it| (QUOTA, json!(it).to_string()));
+        .map(|quota| (QUOTA, json!(quota).to_string()));
     let lock = bucket
         .object_lock
-        .map(|it| (OBJECT_LOCK, object_lock_configuration(it)));
+        .map(|config| (OBJECT_LOCK, object_lock_configuration(config)));
     let rules = bucket.lifecycle.as_ref();
-    let lifecycle = rules.map(|it| (LIFECYCLE, lifecycle_configuration(it)));
+    let lifecycle = rules.map(|rules| (LIFECYCLE, lifecycle_configuration(rules)));
     let rules = bucket.notification.as_ref();
-    let events = rules.map(|it| (NOTIFICATION, s3_types::notification_configuration(it)));
+    let events = rules.map(|rules| (NOTIFICATION, s3_types::notification_configuration(rules)));
     let all = [
         events, versioning, lock, cors, block, ownership, tags, policy, encryption, lifecycle,
         quota,
@@ -144,12 +144,13 @@ pub(crate) async fn import(
         let known = REPORT_KEYS.iter().find(|(file, _)| *file == setting);
         let setting_name = known.map_or(path.as_str(), |(_, name)| name);
         if let Some((bucket, id)) = report.get_mut(name).zip(ids.get(name)) {
-            let result = match setting == LIFECYCLE && lacks_protection(bucket) {
-                true => SettingImportResult {
+            let result = if setting == LIFECYCLE && lacks_protection(bucket) {
+                SettingImportResult {
                     is_set: false,
                     error: LIFECYCLE_SKIPPED_MESSAGE.to_owned(),
-                },
-                false => import_and_report(name, *id, setting, &file, ctx).await,
+                }
+            } else {
+                import_and_report(name, *id, setting, &file, ctx).await
             };
             bucket.settings.insert(setting_name.to_owned(), result);
         }
@@ -288,7 +289,8 @@ async fn ensure_bucket(name: &str, ctx: &AdminContext) -> Result<BucketId, S3Err
 /// Fails if the caller is explicitly denied the action that an imported setting stands for.
 fn check_not_denied(action: Action, name: &str, ctx: &AdminContext) -> Result<(), S3Error> {
     let bucket = BucketName::parse(name).map_err(|_| ErrorCode::InvalidBucketName)?;
-    let (requester, resource) = (&ctx.requester, Resource::Bucket(bucket));
+    let requester = &ctx.requester;
+    let resource = Resource::Bucket(bucket);
     let mut policies = requester.policy_set(&ctx.state, &resource)?;
     // Bucket policies apply neither to admin actions nor to root.
     if action == Action::SetBucketQuota || matches!(requester.identity(), Identity::Root(_)) {
@@ -329,10 +331,8 @@ fn notification_setting(
     file: &[u8],
     ctx: &AdminContext,
 ) -> Result<BucketSetting, S3Error> {
-    let (rules, bucket) = (
-        s3_types::parse_notification(file)?,
-        ctx.state.buckets.get(name),
-    );
+    let rules = s3_types::parse_notification(file)?;
+    let bucket = ctx.state.buckets.get(name);
     let current = bucket.map(Bucket::notification_rules).unwrap_or_default();
     ctx.notifier.check_rules(name, &rules, current)?;
     Ok(BucketSetting::notification(rules))

@@ -89,13 +89,12 @@ impl ConfigOp {
     pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         match self {
             Self::Get(name) => {
-                let (settings, section) = (
-                    stored_settings(ctx),
-                    Section::parse(&name).map_err(config_error)?,
-                );
-                let sections = match name.contains(':') {
-                    true => BTreeSet::from([section]),
-                    false => sections(section.subsystem, &settings, ctx),
+                let settings = stored_settings(ctx);
+                let section = Section::parse(&name).map_err(config_error)?;
+                let sections = if name.contains(':') {
+                    BTreeSet::from([section])
+                } else {
+                    sections(section.subsystem, &settings, ctx)
                 };
                 let sections = sections.iter();
                 let lines = sections.map(|section| format_section(section, &settings, ctx, false));
@@ -188,9 +187,10 @@ fn format_section(
     let value = |key: &'static Key| {
         let value = values.and_then(|values| values.get(key));
         let value = value.map_or(key.default, String::as_str);
-        let displayed = match with_secrets {
-            true => value,
-            false => key.redact(value),
+        let displayed = if with_secrets {
+            value
+        } else {
+            key.redact(value)
         };
         (key.name, displayed)
     };
@@ -268,13 +268,14 @@ async fn check_other_administrator(ctx: &AdminContext) -> Result<(), S3Error> {
     // The record of an LDAP user outlives the configuration that lets the user sign in.
     for (name, _) in users.filter(|(_, user)| user.login.is_none()) {
         ctx.requester.yield_if_busy().await;
-        let (name, keys) = (Some(name.as_str()), ctx.base_conditions.clone());
+        let name = Some(name.as_str());
+        let keys = ctx.base_conditions.clone();
         let user = ctx
             .requester
             .simulate_other(&ctx.state, name, keys, ctx.now);
-        if user
-            .is_some_and(|it| it.is_allowed(Action::ConfigUpdate, &Resource::Service, &it.context))
-        {
+        if user.is_some_and(|user| {
+            user.is_allowed(Action::ConfigUpdate, &Resource::Service, &user.context)
+        }) {
             return Ok(());
         }
     }
@@ -321,9 +322,10 @@ fn help(subsystem: &str, key: &str, variables: bool) -> Result<AdminResponse, S3
         key => vec![section.key(key).map_err(config_error)?],
     };
     let key_help = |key: &'static Key| KeyHelp {
-        key: match variables {
-            true => format!("MINIO_{}", section.env_name(key)),
-            false => key.name.to_owned(),
+        key: if variables {
+            format!("MINIO_{}", section.env_name(key))
+        } else {
+            key.name.to_owned()
         },
         kind: key.kind.to_owned(),
         description: key.help(),

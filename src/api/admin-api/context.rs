@@ -170,7 +170,8 @@ impl AdminContext {
         if self.is_console {
             return Ok(Zeroizing::new(self.body.to_vec()));
         }
-        let (secret, body) = (self.secret.clone(), self.body.clone());
+        let secret = self.secret.clone();
+        let body = self.body.clone();
         let plaintext = self
             .run_blocking(move || decrypt_payload(&secret, &body))
             .await;

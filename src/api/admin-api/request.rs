@@ -18,9 +18,12 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) async fn read_body(incoming: IncomingBody, len_max: usize) -> Result<Bytes, S3Error> {
     let read = timeout(BODY_TIMEOUT, Limited::new(incoming, len_max).collect()).await;
     let read = read.map_err(|_| ErrorCode::RequestTimeout)?;
-    let body = read.map_err(|error| match error.is::<LengthLimitError>() {
-        true => ErrorCode::XMinioAdminConfigTooLarge,
-        false => ErrorCode::IncompleteBody,
+    let body = read.map_err(|error| {
+        if error.is::<LengthLimitError>() {
+            ErrorCode::XMinioAdminConfigTooLarge
+        } else {
+            ErrorCode::IncompleteBody
+        }
     })?;
     Ok(body.to_bytes())
 }

@@ -119,7 +119,8 @@ impl AdminHandler {
         caller: ClientConnection,
         served: &mut RequestInfo,
     ) -> Result<AdminResponse, S3Error> {
-        let (path, query) = (parts.uri.path(), parts.uri.query().unwrap_or_default());
+        let path = parts.uri.path();
+        let query = parts.uri.query().unwrap_or_default();
         let path = route_of(path)?;
         let now = self.cluster_state.now();
         let identified = self.authenticate(parts, now).await?;
@@ -164,7 +165,8 @@ impl AdminHandler {
             body,
             slot: slot.as_ref().map_or_else(Weak::new, Arc::downgrade),
         };
-        let (access_key, action) = (ctx.access_key().to_owned(), ctx.permit.action().as_str());
+        let access_key = ctx.access_key().to_owned();
+        let action = ctx.permit.action().as_str();
         let user = ctx.parent_user().to_owned();
         let result = if op.outlives_client() {
             let slot = slot.clone();
@@ -370,9 +372,10 @@ fn authorize(
         .iter()
         .flat_map(|action| repeat(action).zip(candidates()))
     {
-        let result = match required.is_self_service {
-            true => requester.authorize_self_service(state, *action),
-            false => requester.authorize(state, *action, op.resource(keyring)),
+        let result = if required.is_self_service {
+            requester.authorize_self_service(state, *action)
+        } else {
+            requester.authorize(state, *action, op.resource(keyring))
         };
         match result {
             Ok(permit) => return Ok(permit),

@@ -97,7 +97,8 @@ impl StsHandler {
     ) -> AdminResponse {
         let (parts, incoming) = request.into_parts();
         let id = new_request_id();
-        let (span, id) = (request_span(id), id.to_string());
+        let span = request_span(id);
+        let id = id.to_string();
         let mut served = RequestInfo::default();
         let result = self.issue_credentials(&parts, incoming, caller, &id, &mut served);
         let result = result.instrument(span).await;
@@ -128,7 +129,8 @@ impl StsHandler {
         id: &str,
         served: &mut RequestInfo,
     ) -> Result<String, S3Error> {
-        let (body, now) = (read_body(body, FORM_MAX).await?, self.cluster_state.now());
+        let body = read_body(body, FORM_MAX).await?;
+        let now = self.cluster_state.now();
         let text = str::from_utf8(&body).map_err(|_| ErrorCode::InvalidParameterValue)?;
         let query = parts.uri.query().unwrap_or_default();
         let form = Query::parse(&format!("{query}&{text}"))?;

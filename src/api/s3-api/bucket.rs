@@ -38,7 +38,8 @@ pub(crate) async fn list(
         .region
         .as_deref()
         .is_none_or(|region| region == handler.region());
-    let (mut buckets, mut truncated) = (Vec::new(), false);
+    let mut buckets = Vec::new();
+    let mut truncated = false;
     for (name, bucket) in req.state.buckets.iter().filter(|_| in_region) {
         if !name.starts_with(&op.prefix) || name.as_str() <= after {
             continue;
@@ -141,7 +142,8 @@ pub(crate) async fn delete(
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
     let bucket = req.bucket(&op.bucket)?;
-    let (cluster_state, store) = (&handler.cluster_state, &handler.store);
+    let cluster_state = &handler.cluster_state;
+    let store = &handler.store;
     let deletion = delete_bucket(
         cluster_state,
         store,
@@ -151,7 +153,8 @@ pub(crate) async fn delete(
     );
     match req.propose(handler, deletion).await? {
         Ok(()) => {
-            let (name, rules) = (op.bucket.as_str(), bucket.notification_rules());
+            let name = op.bucket.as_str();
+            let rules = bucket.notification_rules();
             let removed = Occurrence::of_bucket(
                 EventName::BucketRemoved,
                 (name, bucket.id()),

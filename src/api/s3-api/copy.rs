@@ -76,7 +76,8 @@ impl SourceReader {
                 .await;
             let found = found.map_err(|error| map_source_error(&error, source))?;
             grant.recheck_tags(&req.ctx, source.version, &found)?;
-            let (header, mut metadata) = (found.header, found.metadata.clone());
+            let header = found.header;
+            let mut metadata = found.metadata.clone();
             let object_ref = ObjectRef::new(bucket.id(), &source.key);
             let target = sse::SseTarget::CopySource;
             let sse_mode = sse::for_existing(handler, object_ref, req, target, &metadata).await?;

@@ -38,8 +38,10 @@ pub(crate) fn with_abort_date(
     key: &ObjectKey,
     initiated: Timestamp,
 ) -> S3Response {
-    let (rules, day) = (bucket.lifecycle.as_ref(), handler.store.expirer().day());
-    let Some(deadline) = rules.and_then(|it| it.upload_deadline(key.as_str(), initiated, day))
+    let rules = bucket.lifecycle.as_ref();
+    let day = handler.store.expirer().day();
+    let Some(deadline) =
+        rules.and_then(|rules| rules.upload_deadline(key.as_str(), initiated, day))
     else {
         return response;
     };

@@ -8,7 +8,8 @@ use crate::upload_id::UploadIds;
 
 /// Parses an upload ID, and checks that it is valid for one key only.
 pub fn upload_id(input: &[u8]) -> Option<()> {
-    let (ids, bucket) = (UploadIds::new(&[7; 32]), BucketId::from_u64(1));
+    let ids = UploadIds::new(&[7; 32]);
+    let bucket = BucketId::from_u64(1);
     let id = ids.parse(bucket, "key", str::from_utf8(input).ok()?).ok()?;
     let text = ids.format(bucket, "key", id);
     assert_eq!(ids.parse(bucket, "key", &text).ok(), Some(id));

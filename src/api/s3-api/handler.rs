@@ -127,9 +127,10 @@ impl S3Handler {
             .buckets
             .get(name.as_str())
             .filter(|bucket| bucket.id() == id);
-        match bucket.ok_or(ErrorCode::NoSuchBucket)?.deleting {
-            true => Err(ErrorCode::OperationAborted.into()),
-            false => Ok(()),
+        if bucket.ok_or(ErrorCode::NoSuchBucket)?.deleting {
+            Err(ErrorCode::OperationAborted.into())
+        } else {
+            Ok(())
         }
     }
 }

@@ -69,7 +69,8 @@ async fn list_current(
     let page = page.map_err(|error| map_store_error(&error))?;
     let last = page.entries.last().filter(|_| page.truncated);
     let next = last.map(|last| last.name().to_owned());
-    let (mut entries, mut prefixes) = (Vec::with_capacity(page.entries.len()), Vec::new());
+    let mut entries = Vec::with_capacity(page.entries.len());
+    let mut prefixes = Vec::new();
     for entry in page.entries {
         match entry {
             ListItem::Key(key, header) => entries.push(Entry {
@@ -135,7 +136,9 @@ pub(crate) async fn versions(
     };
     let page = handler.store.list_versions(&request).await;
     let page = page.map_err(|error| map_store_error(&error))?;
-    let (mut entries, mut prefixes, mut next) = (Vec::new(), Vec::new(), None);
+    let mut entries = Vec::new();
+    let mut prefixes = Vec::new();
+    let mut next = None;
     for entry in &page.entries {
         match entry {
             ListedVersion::Version {

@@ -203,7 +203,8 @@ pub(crate) async fn upload_part(
     if body.size() > PART_MAX {
         return Err(ErrorCode::EntityTooLarge.into());
     }
-    let (number, verify_md5) = (to_part_number(op.part_number)?, body.has_md5());
+    let number = to_part_number(op.part_number)?;
+    let verify_md5 = body.has_md5();
     let plain_size = body.size();
     let body = ReauthorizedBody { handler, req, body };
     let mut body = EncryptingBody::new(
@@ -323,12 +324,13 @@ pub(crate) async fn complete(
         .parse(object.bucket, object.key.as_str(), &op.upload_id)?;
     let mut attempts = 0;
     let (mut sse_mode, mut expiration, mut status);
-    (expiration, status) = (None, None);
+    expiration = None;
+    status = None;
     let written = loop {
         attempts += 1;
         let (upload, mut parts) = match load_with_parts(handler, bucket.id(), &op.key, id).await {
             Err(store::Error::NoSuchUpload) => {
-                let etag = req.foreign.as_ref().and_then(|it| it.etag);
+                let etag = req.foreign.as_ref().and_then(|foreign| foreign.etag);
                 let etag = etag
                     .or_else(|| expected_etag(&requested))
                     .ok_or(ErrorCode::NoSuchUpload)?;
@@ -347,7 +349,8 @@ pub(crate) async fn complete(
         sse::encrypt_part_digests(handler, object, sse_mode, extents(&mut validated.parts))?;
         sse::encrypt_checksums(sse_mode, &mut checksum)?;
         let sizes = validated.parts.iter().map(|part| part.extent.plain_size());
-        let (size, tags) = (sizes.sum(), &upload.metadata.tags);
+        let size = sizes.sum();
+        let tags = &upload.metadata.tags;
         handler
             .check_upload_quota(&bucket, &op.key, &req, size)
             .await?;
@@ -514,7 +517,8 @@ pub(crate) async fn list_uploads(
     let request = uploads_request(req.bucket(&op.bucket)?.id(), op)?;
     let page = handler.store.multipart().list(&request).await;
     let page = page.map_err(|error| map_store_error(&error))?;
-    let (mut prefixes, mut uploads) = (Vec::new(), Vec::new());
+    let mut prefixes = Vec::new();
+    let mut uploads = Vec::new();
     for entry in &page.entries {
         match entry {
             ListedUpload::Upload(key, seq, upload) => {

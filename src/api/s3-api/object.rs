@@ -154,9 +154,11 @@ pub(crate) async fn write(
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
     lock::check_new_lock(&bucket, op.new.lock, req)?;
-    let (class, now, foreign) = (op.new.storage_class, req.now, req.foreign.as_deref());
+    let class = op.new.storage_class;
+    let now = req.now;
+    let foreign = req.foreign.as_deref();
     body.metadata = new_metadata(op.new);
-    body.metadata.changed = foreign.map(|it| it.changed).unwrap_or_default();
+    body.metadata.changed = foreign.map(|foreign| foreign.changed).unwrap_or_default();
     let tags = body.metadata.tags.clone();
     body.ensure_checksum(ChecksumAlgorithm::DEFAULT);
     let object_ref = ObjectRef::new(bucket.id(), &op.key);
@@ -169,7 +171,8 @@ pub(crate) async fn write(
         Some(foreign) => foreign::new_version(handler, object_ref, sse_mode.as_ref(), foreign)?,
         None => preconditions(handler, object_ref, &op.conditions)?,
     };
-    let (check_early, verify_md5) = (body.should_reject_early(), body.has_md5());
+    let check_early = body.should_reject_early();
+    let verify_md5 = body.has_md5();
     let plain_size = body.size();
     let charge = estimate_charge(&op.key, plain_size, &body.metadata);
     let body = ReauthorizedBody { handler, req, body };
@@ -205,9 +208,9 @@ pub(crate) async fn write(
     let mut written = written.map_err(map_write_error)?;
     body.rewrap_if_outdated(written.version).await?;
     let etag = foreign
-        .and_then(|it| it.etag)
+        .and_then(|foreign| foreign.etag)
         .unwrap_or(body.client_etag(written.etag));
-    let modified = foreign.and_then(|it| Some(it.modified?.to_timestamp()));
+    let modified = foreign.and_then(|foreign| Some(foreign.modified?.to_timestamp()));
     let modified = modified.or(store::Body::finished_at(&body)).unwrap_or(now);
     let sse_mode = sse_mode.as_ref();
     sse::decrypt_checksums(sse_mode, &mut written.checksums)?;
@@ -389,17 +392,19 @@ async fn plan_read(
         Some(_) => range == ByteRange::full(size),
         None => status == StatusCode::OK,
     };
-    let checksums = match op.with_checksum {
-        true => response_checksums(
+    let checksums = if op.with_checksum {
+        response_checksums(
             &found.metadata,
             op.part_number,
             is_full_object,
             sse_mode.as_ref(),
-        )?,
-        false => Vec::new(),
+        )?
+    } else {
+        Vec::new()
     };
     // A version that is requested by ID may be noncurrent, and then expires by other rules.
-    let (tags, modified) = (&found.metadata.tags, found.header.modified);
+    let tags = &found.metadata.tags;
+    let modified = found.header.modified;
     let expiration = bucket
         .filter(|_| op.version.is_none())
         .and_then(|bucket| expiration_of(handler, bucket, &op.key, size, tags, modified));
@@ -512,7 +517,8 @@ fn add_object_headers(
     req: &S3Request,
     plan: &ReadPlan,
 ) -> S3Response {
-    let (header, metadata) = (&plan.found.header, &plan.found.metadata);
+    let header = &plan.found.header;
+    let metadata = &plan.found.metadata;
     response = response
         .with_header(ETAG, &format!("\"{}\"", header.etag))
         .with_header(LAST_MODIFIED, &s3_types::http_date(header.modified))
@@ -553,7 +559,8 @@ fn add_object_headers(
         response = response.with_header_str("x-amz-mp-parts-count", &parts.to_string());
     }
     if plan.status == StatusCode::PARTIAL_CONTENT && !plan.range.is_empty() {
-        let (first, last) = (plan.range.start, plan.range.end - 1);
+        let first = plan.range.start;
+        let last = plan.range.end - 1;
         response = response.with_header(
             CONTENT_RANGE,
             &format!("bytes {first}-{last}/{}", header.size),
@@ -596,7 +603,8 @@ pub(crate) async fn get(
     loop {
         let plan = plan_read(handler, op, req, "GET").await?;
         let response = add_object_headers(S3Response::empty(plan.status), op, req, &plan);
-        let (range, sse_mode) = (plan.range, plan.sse_mode.as_ref());
+        let range = plan.range;
+        let sse_mode = plan.sse_mode.as_ref();
         let response = sse::add_headers(response, sse_mode);
         if let Some(bytes) = starter.try_start(plan.found, range, sse_mode).await? {
             return Ok(response.with_stream(range.len(), bytes));
@@ -729,7 +737,8 @@ pub(crate) async fn delete_many(
     };
     let run_entry = |entry: &s3_types::DeleteEntry| {
         let object = entry.object.clone();
-        let (req, bucket) = (&req, &op.bucket);
+        let req = &req;
+        let bucket = &op.bucket;
         async move { delete_entry(handler, req, bucket, object?, charge).await }
     };
     let results: Vec<Result<Deleted, S3Error>> = futures_util::stream::iter(&request.entries)

@@ -103,7 +103,7 @@ impl Quotas {
         let stored = unscanned
             .written
             .values()
-            .fold(usage.charged, |sum, it| sum + *it);
+            .fold(usage.charged, |sum, charge| sum + *charge);
         let (charge, freed) = match write {
             WriteCharge::Version(charge) => (charge, replaced),
             WriteCharge::Upload(charge) => (charge, QuotaCharge::default()),
@@ -135,9 +135,10 @@ impl Quotas {
     /// accepted too many parts, or if the quota was lowered.
     pub(crate) fn check_completion(&self, bucket: &Bucket, size: u64) -> Result<(), S3Error> {
         let free = |quota: u64| quota.saturating_sub((self.usage)(bucket.id()).version_bytes);
-        match bucket.quota.is_some_and(|quota| size > free(quota)) {
-            true => Err(ErrorCode::XMinioAdminBucketQuotaExceeded.into()),
-            false => Ok(()),
+        if bucket.quota.is_some_and(|quota| size > free(quota)) {
+            Err(ErrorCode::XMinioAdminBucketQuotaExceeded.into())
+        } else {
+            Ok(())
         }
     }
 }
@@ -188,7 +189,7 @@ impl Drop for QuotaReservation<'_> {
             self.is_committing
                 || self
                     .body_complete
-                    .is_some_and(|it| it.load(Ordering::Relaxed)),
+                    .is_some_and(|flag| flag.load(Ordering::Relaxed)),
         );
     }
 }
@@ -241,8 +242,10 @@ mod tests {
 
     /// Returns quotas and handles to set the scanned bytes and the scan time, in seconds from now.
     fn quotas() -> (Quotas, Arc<AtomicU64>, Arc<AtomicU64>) {
-        let (scanned, until) = (Arc::<AtomicU64>::default(), Arc::<AtomicU64>::default());
-        let (count, scan_secs) = (Arc::clone(&scanned), Arc::clone(&until));
+        let scanned = Arc::<AtomicU64>::default();
+        let until = Arc::<AtomicU64>::default();
+        let count = Arc::clone(&scanned);
+        let scan_secs = Arc::clone(&until);
         let started = Instant::now();
         let usage = move |_| {
             let until = Some(started + Duration::from_secs(scan_secs.load(Ordering::Relaxed)));
@@ -299,7 +302,8 @@ mod tests {
     #[test]
     fn cancelled_write_counts_if_body_was_complete() {
         let (quotas, ..) = quotas();
-        let (bucket, body_complete) = (bucket(Some(QUOTA)), AtomicBool::new(false));
+        let bucket = bucket(Some(QUOTA));
+        let body_complete = AtomicBool::new(false);
         let start = || {
             quotas
                 .reserve(&bucket, object(60), NOTHING)
@@ -328,7 +332,8 @@ mod tests {
 
     #[test]
     fn overwrite_is_charged_only_for_its_growth() {
-        let ((quotas, scanned, _), bucket) = (quotas(), bucket(Some(QUOTA)));
+        let (quotas, scanned, _) = quotas();
+        let bucket = bucket(Some(QUOTA));
         scanned.store(70, Ordering::Relaxed);
         assert!(quotas.reserve(&bucket, object(91), version(60)).is_err());
         let overwrite = quotas.reserve(&bucket, object(80), version(60)).unwrap();
@@ -342,7 +347,8 @@ mod tests {
 
     #[test]
     fn parts_share_the_quota_of_the_replaced_object() {
-        let ((quotas, scanned, _), bucket) = (quotas(), bucket(Some(QUOTA)));
+        let (quotas, scanned, _) = quotas();
+        let bucket = bucket(Some(QUOTA));
         scanned.store(70, Ordering::Relaxed);
         for _ in 0..2 {
             quotas

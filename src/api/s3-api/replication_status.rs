@@ -28,7 +28,8 @@ pub(crate) fn initial_status(
     key: &ObjectKey,
     tags: &[(String, String)],
 ) -> Option<&'static str> {
-    let is_replica = req.foreign.as_ref().map(|it| it.origin) == Some(ForeignOrigin::Replica);
+    let is_replica =
+        req.foreign.as_ref().map(|foreign| foreign.origin) == Some(ForeignOrigin::Replica);
     (!is_replica && is_selected(bucket, key.as_str(), tags)).then_some(Status::Pending.as_str())
 }
 

@@ -333,14 +333,15 @@ impl S3Handler {
             && let Some(incoming) = incoming.take()
         {
             let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
-            let (headers, state) = (&request.body, body_state.clone());
+            let headers = &request.body;
+            let state = body_state.clone();
             let read = EarlyDocument::read(parser, incoming, headers, payload_auth, state);
             document = Some(read.await);
             // The request is authorized again below, which covers a wait for the request slot.
             body_state.admission.acquire_request_slot().await?;
         }
         let ctx = self.iam.request_context(&authenticated, || {
-            let document = document.as_ref().and_then(|it| it.as_ref().ok());
+            let document = document.as_ref().and_then(|result| result.as_ref().ok());
             let mut keys = iam::base_conditions(&head.headers, client, now);
             if let Some(verified) = &authenticated.verified {
                 verified.set_condition_keys(&mut keys, now);
@@ -452,7 +453,7 @@ fn event_context(
     info: &RequestInfo,
 ) -> Box<EventContext> {
     let header = |name: HeaderName| {
-        let value = head.headers.get(name).and_then(|it| it.to_str().ok());
+        let value = head.headers.get(name).and_then(|value| value.to_str().ok());
         // The value is ASCII, so it can be cut anywhere.
         let value = value.unwrap_or_default();
         value
@@ -472,7 +473,7 @@ fn event_context(
         host: header(HOST),
         request_id: info
             .request_id
-            .map_or_else(String::new, |it| it.to_string()),
+            .map_or_else(String::new, |id| id.to_string()),
         user_agent: header(USER_AGENT),
         time: Some(now),
     })

@@ -55,7 +55,8 @@ impl S3Handler {
     ) -> Response<ResponseBody> {
         let (head, incoming) = request.into_parts();
         let id = new_request_id();
-        let (request_id, span) = (id.to_string(), request_span(id));
+        let request_id = id.to_string();
+        let span = request_span(id);
         let tracker = head.extensions.get().cloned();
         let body_state = match Connection::of(&head) {
             Ok(admission) => BodyState::new(&incoming, self.body_idle_timeout, admission, tracker),
@@ -178,7 +179,8 @@ impl S3Handler {
         let (op, mut req) = self
             .authorize_request(http, request, authenticated, now, info)
             .await?;
-        let (ctx, state) = (Arc::clone(&req.ctx), Arc::clone(&req.state));
+        let ctx = Arc::clone(&req.ctx);
+        let state = Arc::clone(&req.state);
         let object = authorization::looked_up_key(&op);
         let stale_check = StaleBucketCheck::for_op(&op, &state, is_stale);
         let mut result = match req.extension.take() {

@@ -168,7 +168,8 @@ pub(crate) async fn for_new_object(
     let envelope = Envelope::wrap_key(kind, &wrapping_key, &context, &data_key, *salt);
     metadata.envelope = Some(envelope.to_bytes());
     let mut sse_mode = SseMode::new(data_key, envelope.kind(), customer);
-    (sse_mode.new_envelope, sse_mode.salts) = (Some(envelope), Some(split_salts(salts)));
+    sse_mode.new_envelope = Some(envelope);
+    sse_mode.salts = Some(split_salts(salts));
     Ok(Some(sse_mode))
 }
 
@@ -364,9 +365,10 @@ pub(crate) fn stored_etag(
     sse_mode: Option<&SseMode>,
     etag: Etag,
 ) -> Etag {
-    match sse_mode.is_some_and(SseMode::encrypts_etag) {
-        true => encrypt_etag(handler, object, etag),
-        false => etag,
+    if sse_mode.is_some_and(SseMode::encrypts_etag) {
+        encrypt_etag(handler, object, etag)
+    } else {
+        etag
     }
 }
 

@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn a_tag_is_valid_for_one_cluster_bucket_key_and_upload() {
-        let (ids, bucket) = (UploadIds::new(&[1; 32]), BucketId::from_u64(7));
+        let ids = UploadIds::new(&[1; 32]);
+        let bucket = BucketId::from_u64(7);
         let seq = SequenceNumber::new(Epoch::new(0, 1), 2);
         let text = ids.format(bucket, "key", seq);
         // Computed with Python's hmac module. Open uploads depend on it.

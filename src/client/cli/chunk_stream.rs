@@ -40,9 +40,10 @@ impl ChunkStream {
     /// A checksum mismatch is reported only after the last chunk, in place of `None`.
     pub(crate) async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         let Some(bytes) = self.chunks.try_next().await? else {
-            return match self.verifier.take().is_none_or(ChecksumVerifier::verify) {
-                true => Ok(None),
-                false => Err(s3_client::Error::ChecksumMismatch(self.name.clone()).into()),
+            return if self.verifier.take().is_none_or(ChecksumVerifier::verify) {
+                Ok(None)
+            } else {
+                Err(s3_client::Error::ChecksumMismatch(self.name.clone()).into())
             };
         };
         if let Some(verifier) = &mut self.verifier {
@@ -97,7 +98,8 @@ impl ChunkStream {
         let path: Arc<Path> = path.into();
         let name = path.display().to_string();
         let read = move |(offset, len): (u64, usize)| {
-            let (file, path) = (Arc::clone(&file), Arc::clone(&path));
+            let file = Arc::clone(&file);
+            let path = Arc::clone(&path);
             async move {
                 let mut bytes = vec![0; len];
                 file.read_exact_at(&mut bytes, offset)
@@ -168,7 +170,8 @@ fn read_ahead<R>(
 where
     R: Future<Output = Result<Bytes, Error>> + Send + 'static,
 {
-    let (start, len) = (range.start, range.end.saturating_sub(range.start));
+    let start = range.start;
+    let len = range.end.saturating_sub(range.start);
     let chunk = chunk_len(len);
     let starts = (0..len.div_ceil(chunk)).map(move |number| number * chunk);
     let chunks = starts.map(move |offset| {
@@ -292,7 +295,8 @@ impl RemoteObject {
         start: u64,
         progress: Option<ProgressBar>,
     ) -> Result<ChunkStream, Error> {
-        let (name, len) = (self.remote.to_string(), self.entry.size);
+        let name = self.remote.to_string();
+        let len = self.entry.size;
         let mut request = self.request(Method::GET);
         request.progress = progress;
         if len <= MIN_CHUNK_LEN && start == 0 {
@@ -311,15 +315,17 @@ impl RemoteObject {
             request = request.header("if-match", etag);
         }
         let read = move |(offset, len): (u64, usize)| {
-            let (client, request) = (Arc::clone(&object.client), request.clone());
+            let client = Arc::clone(&object.client);
+            let request = request.clone();
             async move {
                 let range = format!("bytes={offset}-{}", offset + len as u64 - 1);
                 let range =
                     HeaderValue::from_str(&range).map_err(|_| Error::InvalidResponse(range))?;
                 let response = client.send(&request.header("range", range)).await?;
-                match response.body.len() == len {
-                    true => Ok(response.body),
-                    false => Err(Error::InvalidResponse(client.url())),
+                if response.body.len() == len {
+                    Ok(response.body)
+                } else {
+                    Err(Error::InvalidResponse(client.url()))
                 }
             }
         };
@@ -345,9 +351,10 @@ impl RemoteObject {
         let etag = response.header("etag").trim_matches('"');
         // The object may have been replaced, and a file in a ZIP object may have no ETag.
         let is_from_s3 = response.headers.contains_key("x-amz-request-id");
-        match is_from_s3 || !etag.is_empty() && etag == self.entry.etag {
-            true => Ok(()),
-            false => Err(Error::InvalidResponse(self.remote.to_string())),
+        if is_from_s3 || !etag.is_empty() && etag == self.entry.etag {
+            Ok(())
+        } else {
+            Err(Error::InvalidResponse(self.remote.to_string()))
         }
     }
 

@@ -321,7 +321,8 @@ impl Command {
             Self::Ping(ping) => ping.run(&session).await,
             Self::Update(update) => update.run(&session).await,
             Self::Completion { shell } => {
-                let (program, mut script) = (session.program.as_str(), Vec::new());
+                let program = session.program.as_str();
+                let mut script = Vec::new();
                 generate(shell, &mut Cli::command(), program, &mut script);
                 session.output.print_line(String::from_utf8_lossy(&script))
             }
@@ -411,12 +412,12 @@ pub(crate) struct VersionArgs {
 
 impl VersionArgs {
     pub(crate) fn list_mode(self) -> ListMode {
-        match self.versions {
-            true => self
-                .rewind_args
+        if self.versions {
+            self.rewind_args
                 .rewind
-                .map_or(ListMode::Versions, ListMode::VersionsUntil),
-            false => self.rewind_args.list_mode(),
+                .map_or(ListMode::Versions, ListMode::VersionsUntil)
+        } else {
+            self.rewind_args.list_mode()
         }
     }
 }

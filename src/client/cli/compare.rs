@@ -80,9 +80,10 @@ impl MergedListing {
 
 /// Matches all of `text` against a pattern in which `*` is any sequence and `?` is one character.
 pub(crate) fn glob_matches(pattern: &str, text: &str) -> bool {
-    let (pattern, text): (Vec<char>, Vec<char>) =
-        (pattern.chars().collect(), text.chars().collect());
-    let (mut pattern_pos, mut text_pos) = (0, 0);
+    let pattern: Vec<char> = pattern.chars().collect();
+    let text: Vec<char> = text.chars().collect();
+    let mut pattern_pos = 0;
+    let mut text_pos = 0;
     // For backtracking: the position of the last `*`, and the end of the text it has consumed.
     let mut star: Option<(usize, usize)> = None;
     while let Some(ch) = text.get(text_pos) {
@@ -92,14 +93,16 @@ pub(crate) fn glob_matches(pattern: &str, text: &str) -> bool {
                 pattern_pos += 1;
             }
             Some(expected) if *expected == '?' || expected == ch => {
-                (pattern_pos, text_pos) = (pattern_pos + 1, text_pos + 1)
+                pattern_pos += 1;
+                text_pos += 1;
             }
             _ => {
                 let Some((star_pos, star_end)) = star else {
                     return false;
                 };
                 star = Some((star_pos, star_end + 1));
-                (pattern_pos, text_pos) = (star_pos + 1, star_end + 1);
+                pattern_pos = star_pos + 1;
+                text_pos = star_end + 1;
             }
         }
     }

@@ -69,7 +69,8 @@ impl Alias {
             return Some(Self::new(text, "", ""));
         };
         let mut keys = keys.splitn(3, ':');
-        let (access_key, secret_key) = (keys.next()?, keys.next()?);
+        let access_key = keys.next()?;
+        let secret_key = keys.next()?;
         let mut alias = Self::new(&format!("{scheme}://{host}"), access_key, secret_key);
         keys.next()
             .unwrap_or_default()
@@ -161,9 +162,10 @@ impl Config {
 
     /// Returns where an alias is defined, as `mc` reports it: `env` or the file path.
     pub(crate) fn source(&self, name: &str) -> String {
-        match self.env_aliases.contains_key(name) {
-            true => "env".to_owned(),
-            false => self.directory.join("config.json").display().to_string(),
+        if self.env_aliases.contains_key(name) {
+            "env".to_owned()
+        } else {
+            self.directory.join("config.json").display().to_string()
         }
     }
 

@@ -39,7 +39,8 @@ impl<'a> ContentPair<'a> {
     pub(crate) async fn compare(&self, may_read: bool) -> Result<Option<bool>, Error> {
         let is_equal = match self.sides {
             [Resource::Object(first), Resource::Object(second)] => {
-                let (first, second) = (first.headers().await?, second.headers().await?);
+                let first = first.headers().await?;
+                let second = second.headers().await?;
                 compare_checksums(&first, &second)
             }
             _ => None,
@@ -66,7 +67,8 @@ async fn compare_data([first, second]: [&Resource; 2]) -> Result<bool, Error> {
             return Ok(verifier.verify());
         }
     }
-    let (mut first_hash, mut second_hash) = (Sha256::new(), Sha256::new());
+    let mut first_hash = Sha256::new();
+    let mut second_hash = Sha256::new();
     read(first, |bytes| first_hash.update(bytes)).await?;
     read(second, |bytes| second_hash.update(bytes)).await?;
     Ok(first_hash.finalize() == second_hash.finalize())

@@ -118,9 +118,10 @@ pub(crate) struct CopyQueue {
 
 impl CopyQueue {
     pub(crate) fn new(session: &Arc<Session>, options: CopyOptions) -> Self {
-        let progress = match session.output.shows_progress() {
-            true => ProgressBar::new(0).with_style(progress_style()),
-            false => ProgressBar::hidden(),
+        let progress = if session.output.shows_progress() {
+            ProgressBar::new(0).with_style(progress_style())
+        } else {
+            ProgressBar::hidden()
         };
         let copier = Copier {
             session: Arc::clone(session),
@@ -210,10 +211,8 @@ impl CopyQueue {
         self.drain().await;
         let copier = self.copier;
         copier.progress.finish_and_clear();
-        let (total, copied) = (
-            copier.total_bytes.load(Relaxed),
-            copier.copied_bytes.load(Relaxed),
-        );
+        let total = copier.total_bytes.load(Relaxed);
+        let copied = copier.copied_bytes.load(Relaxed);
         let nanos = copier.started.elapsed().as_nanos().max(1);
         let speed = u64::try_from(u128::from(copied) * 1_000_000_000 / nanos).unwrap_or(u64::MAX);
         let record =
@@ -280,13 +279,15 @@ impl Copier {
         if let Location::Remote(to) = to {
             self.options.parts.check_part_count(len, to)?;
         }
-        let move_source = match self.options.remove_source {
-            true => Some(MoveSource::prepare(&self.session, &from, to).await?),
-            false => None,
+        let move_source = if self.options.remove_source {
+            Some(MoveSource::prepare(&self.session, &from, to).await?)
+        } else {
+            None
         };
-        let _permit = match len > MIN_CHUNK_LEN {
-            true => self.large_copies.acquire().await.ok(),
-            false => None,
+        let _permit = if len > MIN_CHUNK_LEN {
+            self.large_copies.acquire().await.ok()
+        } else {
+            None
         };
         let source = match &from {
             Resource::File(path, _) => Location::Local(path.clone()),
@@ -306,16 +307,18 @@ impl Copier {
             move_source.remove().await?;
         }
         self.copied_bytes.fetch_add(len, Relaxed);
-        let (total, count) = (self.total_bytes.load(Relaxed), self.count.load(Relaxed));
+        let total = self.total_bytes.load(Relaxed);
+        let count = self.count.load(Relaxed);
         let from = match &source {
             Location::Local(_) => self.session.url(&source)?,
             Location::Remote(remote) => remote.to_string(),
         };
         let record = copy_record(&from, to, len, (count, total));
         let is_listed = !self.session.output.shows_progress() && !self.options.summary;
-        match is_listed || self.options.remove_source {
-            true => self.print(record, format!("`{source}` -> `{to}`")),
-            false => Ok(()),
+        if is_listed || self.options.remove_source {
+            self.print(record, format!("`{source}` -> `{to}`"))
+        } else {
+            Ok(())
         }
     }
 
@@ -458,9 +461,10 @@ impl Copier {
         let mut upload = self.new_upload(remote, headers)?;
         if !is_server_side {
             let stream = object.download(None).await?;
-            return match self.options.disable_multipart {
-                true => upload.run_single_put(stream).await,
-                false => upload.run(stream, None).await,
+            return if self.options.disable_multipart {
+                upload.run_single_put(stream).await
+            } else {
+                upload.run(stream, None).await
             };
         }
         if object.entry.size > COPY_PART_LEN && !self.options.disable_multipart {
@@ -522,11 +526,13 @@ async fn copy_in_parts(
     upload: &Upload,
     algorithm: Option<ChecksumAlgorithm>,
 ) -> Result<Stored, Error> {
-    let (headers, len) = (copy_source_headers(object)?, object.entry.size);
+    let headers = copy_source_headers(object)?;
+    let len = object.entry.size;
     let upload_id = upload.initiate(algorithm).await?;
     let part = |(number, from): (u32, u64)| {
-        let (upload_id, to, mut headers) =
-            (&upload_id, len.min(from + part_len(len)), headers.clone());
+        let upload_id = &upload_id;
+        let to = len.min(from + part_len(len));
+        let mut headers = headers.clone();
         async move {
             headers.insert(
                 "x-amz-copy-source-range",

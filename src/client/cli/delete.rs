@@ -48,9 +48,10 @@ impl BatchDeleter {
         version: Option<String>,
     ) -> Result<Vec<DeleteOutcome>, Error> {
         self.batch.push((key, version));
-        match self.batch.len() < MAX_BATCH_LEN {
-            true => Ok(Vec::new()),
-            false => self.flush().await,
+        if self.batch.len() < MAX_BATCH_LEN {
+            Ok(Vec::new())
+        } else {
+            self.flush().await
         }
     }
 
@@ -68,7 +69,7 @@ impl BatchDeleter {
         let outcomes = outcomes.map(|((key, version), result)| DeleteOutcome {
             object: self.bucket.join(&key),
             version,
-            result: result.map(|it| it.marker_id).map_err(Error::from),
+            result: result.map(|deleted| deleted.marker_id).map_err(Error::from),
         });
         Ok(outcomes.collect())
     }

@@ -101,12 +101,11 @@ impl Error {
             }
             _ => return None,
         };
-        Some(match reason.contains("certificate") {
-            true => {
-                "To trust a private CA, add its certificate to `certs/CAs` in the configuration \
+        Some(if reason.contains("certificate") {
+            "To trust a private CA, add its certificate to `certs/CAs` in the configuration \
                  directory; `--insecure` skips verification"
-            }
-            false => "Check that the server is running and the URL is correct",
+        } else {
+            "Check that the server is running and the URL is correct"
         })
     }
 

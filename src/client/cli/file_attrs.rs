@@ -20,7 +20,9 @@ impl FileAttrs {
         let metadata = fs::metadata(path).map_err(Error::file(path))?;
         let atime = format!("{}#{}", metadata.atime(), metadata.atime_nsec());
         let mtime = format!("{}#{}", metadata.mtime(), metadata.mtime_nsec());
-        let (gid, mode, uid) = (metadata.gid(), metadata.mode(), metadata.uid());
+        let gid = metadata.gid();
+        let mode = metadata.mode();
+        let uid = metadata.uid();
         Ok(Self(format!(
             "atime:{atime}/gid:{gid}/mode:{mode}/mtime:{mtime}/uid:{uid}"
         )))

@@ -279,7 +279,8 @@ impl BucketLister {
             entries.sort_by(|a, b| a.name.cmp(&b.name));
         }
         entries.retain(|entry| self.mode.includes(entry, &mut self.last_resolved_key));
-        (self.page, self.next_page) = (entries.into(), page.next);
+        self.page = entries.into();
+        self.next_page = page.next;
         Ok(())
     }
 }
@@ -341,10 +342,8 @@ impl DirWalker {
                 self.stack.pop();
                 continue;
             };
-            let (name, path) = (
-                format!("{}{entry}", directory.name),
-                directory.path.join(&entry),
-            );
+            let name = format!("{}{entry}", directory.name);
+            let path = directory.path.join(&entry);
             if !entry.ends_with('/') {
                 match fs::metadata(&path) {
                     Ok(metadata) if metadata.is_file() => {

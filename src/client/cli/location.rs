@@ -63,12 +63,13 @@ impl Location {
         let mut folders = name
             .match_indices('/')
             .filter_map(|(end, _)| name.get(..end));
-        match folders.any(|folder| root.join(folder).is_symlink()) {
-            true => Err(Error::Usage(format!(
+        if folders.any(|folder| root.join(folder).is_symlink()) {
+            Err(Error::Usage(format!(
                 "`{}` is behind a symbolic link and was not removed",
                 root.join(name).display()
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 
@@ -90,17 +91,18 @@ impl Location {
             Self::Remote(remote) => Ok(Self::Remote(remote.join(name))),
             Self::Local(path) => {
                 let is_unsafe = |part: &str| matches!(part, "" | "." | "..");
-                match name
+                if name
                     .strip_suffix('/')
                     .unwrap_or(name)
                     .split('/')
                     .any(is_unsafe)
                 {
-                    true => Err(Error::Usage(format!(
+                    Err(Error::Usage(format!(
                         "`{name}` is not a safe file path under `{}`",
                         path.display()
-                    ))),
-                    false => Ok(Self::Local(path.join(name))),
+                    )))
+                } else {
+                    Ok(Self::Local(path.join(name)))
                 }
             }
         }
@@ -139,12 +141,13 @@ impl RemotePath {
 
     /// Fails if the path has no bucket.
     pub(crate) fn require_bucket(&self) -> Result<(), Error> {
-        match self.bucket.is_empty() {
-            true => Err(Error::Usage(format!(
+        if self.bucket.is_empty() {
+            Err(Error::Usage(format!(
                 "`{self}` does not include a bucket: use {}/BUCKET",
                 self.alias
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 }

@@ -83,7 +83,8 @@ impl MatchCache {
 
     /// Returns whether the contents are known to be equal, and if so keeps their record.
     pub(crate) fn confirm(&self, first: &ContentId, second: &ContentId) -> bool {
-        let (record, mut records) = (hash_pair(&first.0, &second.0), self.records.lock());
+        let record = hash_pair(&first.0, &second.0);
+        let mut records = self.records.lock();
         let is_saved = records.saved.binary_search(&record).is_ok();
         records.current.extend(is_saved.then_some(record));
         is_saved || first == second

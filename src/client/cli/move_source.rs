@@ -115,7 +115,8 @@ async fn remove_object(object: RemoteObject, may_be_target: bool) -> Result<(), 
     }
     let etag = HeaderValue::try_from(format!("\"{}\"", entry.etag));
     let etag = etag.map_err(|_| Error::InvalidResponse(remote.to_string()))?;
-    let (key, condition) = (remote.on(&client), HeaderMap::from_iter([(IF_MATCH, etag)]));
+    let key = remote.on(&client);
+    let condition = HeaderMap::from_iter([(IF_MATCH, etag)]);
     match key.delete_object(None, &condition).await {
         Err(error) if error.code() == "PreconditionFailed" => {
             Err(source_changed(&Location::Remote(remote)))

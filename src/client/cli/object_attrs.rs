@@ -39,7 +39,8 @@ pub(crate) async fn plan_updates(
     target: &RemoteObject,
     with_tags: bool,
 ) -> Result<Vec<ApiRequest>, Error> {
-    let (wanted, found) = (source.headers().await?, target.headers().await?);
+    let wanted = source.headers().await?;
+    let found = target.headers().await?;
     let lock = missing_lock(
         parse_lock(source, &wanted)?,
         parse_lock(target, &found)?,
@@ -57,7 +58,8 @@ pub(crate) async fn plan_updates(
     if with_tags && (has_tags(&wanted) || has_tags(&found)) {
         let wanted = tags::read(&source.client, &source.remote, None).await?;
         let found = tags::read(&target.client, &target.remote, None).await?;
-        let includes = |a: &TagSet, b: &TagSet| b.pairs().iter().all(|it| a.pairs().contains(it));
+        let includes =
+            |a: &TagSet, b: &TagSet| b.pairs().iter().all(|pair| a.pairs().contains(pair));
         if !includes(&wanted, &found) || !includes(&found, &wanted) {
             documents.push(("tagging", s3_types::tagging(&wanted)));
         }
@@ -89,7 +91,7 @@ fn parse_lock(object: &RemoteObject, headers: &HeaderMap) -> Result<ObjectLock, 
 
 /// Returns what to set so that `target` protects as much as `source`. It never weakens `target`.
 fn missing_lock(source: ObjectLock, target: ObjectLock, now: Timestamp) -> ObjectLock {
-    let active = |lock: ObjectLock| lock.retention.filter(|it| it.until > now);
+    let active = |lock: ObjectLock| lock.retention.filter(|retention| retention.until > now);
     let retention = active(source).map(|wanted| match active(target) {
         None => wanted,
         Some(found) => Retention {
@@ -101,7 +103,7 @@ fn missing_lock(source: ObjectLock, target: ObjectLock, now: Timestamp) -> Objec
         },
     });
     ObjectLock {
-        retention: retention.filter(|it| Some(*it) != target.retention),
+        retention: retention.filter(|retention| Some(*retention) != target.retention),
         legal_hold: source
             .legal_hold
             .filter(|is_on| *is_on && target.legal_hold != Some(true)),
@@ -128,7 +130,8 @@ mod tests {
             legal_hold: Some(is_on),
             ..none
         };
-        let (short, long) = (retain(Governance, 6), retain(Governance, 9));
+        let short = retain(Governance, 6);
+        let long = retain(Governance, 9);
         for (source, target, missing) in [
             (short, none, short),
             (long, short, long),

@@ -47,9 +47,10 @@ impl Output {
     /// Prints an error: to standard output in JSON mode, and to standard error otherwise.
     pub(crate) fn print_error(self, program: &str, error: &Error) {
         // A failure to print cannot be reported.
-        let _ = match self.json {
-            true => writeln!(stdout(), "{}", error.to_json()),
-            false => writeln!(stderr(), "{program}: <ERROR> {}", error.to_line()),
+        let _ = if self.json {
+            writeln!(stdout(), "{}", error.to_json())
+        } else {
+            writeln!(stderr(), "{program}: <ERROR> {}", error.to_line())
         };
     }
 
@@ -66,9 +67,10 @@ impl Output {
 
     /// Formats `text` in bold if styling is enabled.
     pub(crate) fn bold(self, text: impl Display) -> String {
-        match !self.no_color && !self.json && stdout().is_terminal() {
-            true => format!("\x1b[1m{text}\x1b[0m"),
-            false => text.to_string(),
+        if !self.no_color && !self.json && stdout().is_terminal() {
+            format!("\x1b[1m{text}\x1b[0m")
+        } else {
+            text.to_string()
         }
     }
 }

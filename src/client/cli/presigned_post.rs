@@ -39,7 +39,8 @@ impl PresignedPost<'_> {
         alias: &Alias,
     ) -> Result<String, Error> {
         client.require_secret()?;
-        let (RemotePath { bucket, key, .. }, now) = (self.target, now());
+        let RemotePath { bucket, key, .. } = self.target;
+        let now = now();
         let region = client.find_region(bucket).await?;
         let mut fields = vec![
             ("bucket", bucket.clone()),
@@ -82,10 +83,12 @@ impl PresignedPost<'_> {
 /// shell needs that.
 fn curl_field(name: &str, value: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "%+,-./:=@_".contains(c);
-    match value.chars().all(is_plain) {
-        true if !value.starts_with('@') => format!(" -F {name}={value}"),
+    if !value.chars().all(is_plain) {
+        format!(" --form-string {name}='{}'", value.replace('\'', r"'\''"))
+    } else if !value.starts_with('@') {
+        format!(" -F {name}={value}")
+    } else {
         // With -F, curl would treat the value as a file name.
-        true => format!(" --form-string {name}={value}"),
-        false => format!(" --form-string {name}='{}'", value.replace('\'', r"'\''")),
+        format!(" --form-string {name}={value}")
     }
 }

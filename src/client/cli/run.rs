@@ -135,9 +135,10 @@ fn new_session(
         program: program.to_owned(),
         output,
         config: Config::read(config_dir(global, env_vars), env_vars)?,
-        verification: match global.insecure || env_flag(env_vars, "MC_INSECURE") {
-            true => TlsVerification::Disabled,
-            false => TlsVerification::Enabled,
+        verification: if global.insecure || env_flag(env_vars, "MC_INSECURE") {
+            TlsVerification::Disabled
+        } else {
+            TlsVerification::Enabled
         },
         transport: TransportOptions {
             debug: global.debug || env_flag(env_vars, "MC_DEBUG"),

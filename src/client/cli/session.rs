@@ -49,12 +49,13 @@ impl Session {
             return Ok(target);
         }
         let name = text.split('/').next().unwrap_or_default();
-        Err(Error::Usage(match name.ends_with(':') {
-            true => format!("`{text}` is a URL: use ALIAS/BUCKET/KEY, and see `alias list`"),
-            false => format!(
+        Err(Error::Usage(if name.ends_with(':') {
+            format!("`{text}` is a URL: use ALIAS/BUCKET/KEY, and see `alias list`")
+        } else {
+            format!(
                 "unknown alias `{name}`: add it with `alias set {name} URL KEY SECRET`, or write \
                  `./{text}` for a new local directory"
-            ),
+            )
         }))
     }
 
@@ -140,9 +141,10 @@ impl Session {
             },
         };
         // Loading the system CA certificates is slow, and unnecessary for plain HTTP.
-        let verification = match alias.url.starts_with("http://") {
-            true => TlsVerification::Disabled,
-            false => self.verification,
+        let verification = if alias.url.starts_with("http://") {
+            TlsVerification::Disabled
+        } else {
+            self.verification
         };
         let tls = s3_client::tls_config(verification, &self.ca_dir())?;
         S3Client::new(&endpoint, tls, transport).map_err(|reason| invalid(&reason))
@@ -197,9 +199,10 @@ impl Session {
             Location::Local(path) => {
                 let metadata = fs::metadata(path).map_err(Error::file(path))?;
                 let name = base_name(path_to_str(path)?).to_owned();
-                return Ok(match metadata.is_dir() {
-                    true => Resource::Folder,
-                    false => Resource::File(path.clone(), ListEntry::from_file(name, &metadata)),
+                return Ok(if metadata.is_dir() {
+                    Resource::Folder
+                } else {
+                    Resource::File(path.clone(), ListEntry::from_file(name, &metadata))
                 });
             }
             Location::Remote(remote) if location.ends_with_slash() => {

@@ -60,9 +60,10 @@ impl SseReadArgs {
 }
 
 fn decode_key(text: &str) -> Option<[u8; KEY_LEN]> {
-    let bytes = match text.len() == 2 * KEY_LEN {
-        true => hex::decode(text).ok(),
-        false => STANDARD_NO_PAD.decode(text).ok(),
+    let bytes = if text.len() == 2 * KEY_LEN {
+        hex::decode(text).ok()
+    } else {
+        STANDARD_NO_PAD.decode(text).ok()
     };
     bytes?.try_into().ok()
 }

@@ -29,9 +29,10 @@ pub(crate) async fn read(
 
 /// Returns whether `target` is a bucket or an object.
 pub(crate) fn resource_kind(target: &RemotePath) -> TagTarget {
-    match target.key.is_empty() {
-        true => TagTarget::Bucket,
-        false => TagTarget::Object,
+    if target.key.is_empty() {
+        TagTarget::Bucket
+    } else {
+        TagTarget::Object
     }
 }
 

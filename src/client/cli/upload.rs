@@ -46,11 +46,12 @@ pub(crate) struct PartOptions {
 impl PartOptions {
     /// Fails if the chosen part size would split `bytes` into more parts than S3 allows.
     pub(crate) fn check_part_count(self, bytes: u64, to: &RemotePath) -> Result<(), Error> {
-        match self.len.is_some_and(|len| bytes.div_ceil(len) > MAX_PARTS) {
-            true => Err(Error::Usage(format!(
+        if self.len.is_some_and(|len| bytes.div_ceil(len) > MAX_PARTS) {
+            Err(Error::Usage(format!(
                 "`{to}` would have more than {MAX_PARTS} parts: increase or omit --part-size"
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 }
@@ -140,10 +141,12 @@ impl Upload {
         &self,
         algorithm: Option<ChecksumAlgorithm>,
     ) -> Result<String, Error> {
-        let checksum = algorithm.map(|it| match ChecksumType::FullObject.check(it) {
-            Ok(()) => (it, ChecksumType::FullObject),
-            Err(_) => (it, ChecksumType::Composite),
-        });
+        let checksum = algorithm.map(
+            |algorithm| match ChecksumType::FullObject.check(algorithm) {
+                Ok(()) => (algorithm, ChecksumType::FullObject),
+                Err(_) => (algorithm, ChecksumType::Composite),
+            },
+        );
         let created = self.key().create_upload(None, &self.headers, checksum);
         Ok(created.await?)
     }
@@ -177,11 +180,9 @@ impl Upload {
             {
                 parts.push(part??);
             }
-            let (upload, upload_id, existing) = (
-                self.clone(),
-                upload_id.to_owned(),
-                existing.get(&number).cloned(),
-            );
+            let upload = self.clone();
+            let upload_id = upload_id.to_owned();
+            let existing = existing.get(&number).cloned();
             in_flight.push_back(spawn(async move {
                 upload
                     .upload_part(&upload_id, number, chunk, existing)
@@ -201,7 +202,8 @@ impl Upload {
         bytes: Bytes,
         existing: Option<UploadedPart>,
     ) -> Result<UploadedPart, Error> {
-        let (checksum, len) = (compute_checksum(self.algorithm, &bytes), bytes.len() as u64);
+        let checksum = compute_checksum(self.algorithm, &bytes);
+        let len = bytes.len() as u64;
         if let Some(existing) =
             existing.filter(|existing| existing.checksum == Some(checksum) && existing.len == len)
         {
@@ -219,7 +221,8 @@ impl Upload {
         upload_id: &str,
         parts: &[UploadedPart],
     ) -> Result<Stored, Error> {
-        let (key, headers) = (self.key(), HeaderMap::new());
+        let key = self.key();
+        let headers = HeaderMap::new();
         Ok(key.complete_upload(upload_id, parts, &headers).await?)
     }
 }

@@ -147,8 +147,10 @@ impl Context {
     ) -> Result<Self, Error> {
         let (source_info, target_info) =
             tokio::try_join!(SiteInfo::fetch(&source), SiteInfo::fetch(&target))?;
-        let (source_id, target_id) = (source_info.id(), target_info.id());
-        let (old, new) = (source.name(), target.name());
+        let source_id = source_info.id();
+        let target_id = target_info.id();
+        let old = source.name();
+        let new = target.name();
         if source_id == target_id {
             return Err(Error::Config(format!(
                 "`{old}` and `{new}` are the same deployment: check `alias list`"

@@ -136,14 +136,15 @@ impl Bucket {
 
     /// Decides whether the copy removes versions, and reports what the scan had to leave open.
     async fn conclude_scan(&self) -> Result<(), Error> {
-        let (options, removals) = (&self.context.options, self.tally.lock().removals);
+        let options = &self.context.options;
+        let removals = self.tally.lock().removals;
         if removals > 0
             && self.allows_removals(removals, self.context.source_condition().await?)
             && options.mode == Mode::Check
         {
             self.context
                 .reporter
-                .count(|it| it.versions_removed += removals);
+                .count(|progress| progress.versions_removed += removals);
         }
         let tally = self.tally.lock();
         if let (keys @ 1.., bytes) = tally.locked {
@@ -186,24 +187,24 @@ impl Bucket {
         let moves = self.context.options.moves;
         self.context
             .reporter
-            .count(|it| it.listed += source.len() as u64);
+            .count(|progress| progress.listed += source.len() as u64);
         if moves && phase == Phase::Verify {
             self.report_leftover(key, source);
         }
         let mut tally = self.tally.lock();
         tally.listed_ms = source
             .iter()
-            .map(|it| it.modified.as_millis())
+            .map(|version| version.modified.as_millis())
             .fold(tally.listed_ms, u64::max);
         if phase != Phase::Scan {
             return;
         }
         tally.source_versions += source.len() as u64;
         tally.target_versions += target.len() as u64;
-        tally.has_imports |= target.iter().any(|it| it.is_imported);
+        tally.has_imports |= target.iter().any(|copy| copy.is_imported);
         if moves && is_locked(source) {
             tally.locked.0 += 1;
-            tally.locked.1 += source.iter().map(|it| it.size).sum::<u64>();
+            tally.locked.1 += source.iter().map(|version| version.size).sum::<u64>();
         }
     }
 
@@ -286,15 +287,15 @@ impl Bucket {
         };
         key.clone_into(&mut version.key);
         // HEAD has whole seconds, and no time for a marker. The version must follow earlier copies.
-        let is_copy = |it: &&ListedVersion| {
-            it.id == version.id
-                && (version.is_delete_marker || it.etag == version.etag)
-                && it.modified >= version.modified
+        let is_copy = |copy: &&ListedVersion| {
+            copy.id == version.id
+                && (version.is_delete_marker || copy.etag == version.etag)
+                && copy.modified >= version.modified
         };
         let latest_ms = copies
             .iter()
-            .find(|it| it.is_imported)
-            .map_or(0, |it| it.modified.as_millis());
+            .find(|copy| copy.is_imported)
+            .map_or(0, |copy| copy.modified.as_millis());
         version.modified = match copies.iter().find(is_copy) {
             Some(copy) => copy.modified,
             None => version.modified.max(Timestamp::from_millis(latest_ms + 1)),
@@ -319,8 +320,10 @@ struct Walk {
 
 impl Walk {
     async fn merge_listings(&mut self) -> Result<(), Error> {
-        let (bucket, phase) = (Arc::clone(&self.bucket), self.phase);
-        let (context, is_scan) = (&bucket.context, phase == Phase::Scan);
+        let bucket = Arc::clone(&self.bucket);
+        let phase = self.phase;
+        let context = &bucket.context;
+        let is_scan = phase == Phase::Scan;
         let target = Some((&context.target, &*bucket.name)).filter(|_| bucket.existed || !is_scan);
         let mut listing = MergedListing::start((&context.source, &bucket.name), target, "").await?;
         let finds_hidden_keys = is_scan
@@ -340,7 +343,11 @@ impl Walk {
             }
             let deltas = bucket.diff(phase, &source, &target);
             let moves = context.options.moves && phase == Phase::Copy && !source.is_empty();
-            if moves && deltas.iter().any(|it| matches!(it, Delta::Missing { .. })) {
+            if moves
+                && deltas
+                    .iter()
+                    .any(|delta| matches!(delta, Delta::Missing { .. }))
+            {
                 self.add_to_batch(batch_share(&source)).await?;
             } else if !moves && deltas.is_empty() {
                 continue;

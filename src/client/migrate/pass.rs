@@ -79,8 +79,9 @@ struct Pass {
 impl Pass {
     /// Compares both deployments without changing either.
     async fn scan(context: Arc<Context>, mut state: State) -> Result<Self, Error> {
-        let (options, started_ms, had_record) =
-            (&context.options, now().as_millis(), !state.is_empty());
+        let options = &context.options;
+        let started_ms = now().as_millis();
+        let had_record = !state.is_empty();
         let has_moved = state.has_moved();
         let existing = context.list_buckets(&context.target).await?;
         let names = select_buckets(&context, &mut state, &existing).await?;
@@ -124,7 +125,10 @@ impl Pass {
             started_ms,
         };
         pass.walk(Phase::Scan, |_| true).await?;
-        let has_imports = pass.buckets.iter().any(|it| it.tally.lock().has_imports);
+        let has_imports = pass
+            .buckets
+            .iter()
+            .any(|bucket| bucket.tally.lock().has_imports);
         pass.state.is_lost = pass.context.options.own_data != OwnData::Overwrite
             && (pass.state.is_lost || (has_imports && !had_record));
         pass.withhold_harmful_settings().await?;
@@ -158,7 +162,8 @@ impl Pass {
     async fn record_histories(&mut self) -> Result<(), Error> {
         let context = &self.context;
         for bucket in &self.buckets {
-            let (history, tally) = (self.state.history_mut(&bucket.name), bucket.tally.lock());
+            let history = self.state.history_mut(&bucket.name);
+            let tally = bucket.tally.lock();
             let listed_ms = tally.listed_ms.min(now().as_millis() + CLOCK_SKEW_MAX_MS);
             history.listed_ms = history.listed_ms.max(listed_ms);
             history.is_complete &= tally.writes == 0;
@@ -175,7 +180,8 @@ impl Pass {
     /// Records the final pass, after which clients may depend on the target's copy alone.
     async fn seal(&mut self) -> Result<(), Error> {
         for bucket in &self.buckets {
-            let (history, tally) = (self.state.history_mut(&bucket.name), bucket.tally.lock());
+            let history = self.state.history_mut(&bucket.name);
+            let tally = bucket.tally.lock();
             history.seal = history.seal.max(Some(Seal::Final));
             history.is_complete = !tally.is_incomplete;
             let is_equal = history.is_complete && !tally.has_obstacles;
@@ -197,7 +203,8 @@ impl Pass {
             )));
         }
         // Its record may have been lost after a move.
-        let is_unknown = |it: &&Arc<Bucket>| !it.is_owned && it.tally.lock().removals > 0;
+        let is_unknown =
+            |bucket: &&Arc<Bucket>| !bucket.is_owned && bucket.tally.lock().removals > 0;
         if let Some(bucket) = self
             .buckets
             .iter()
@@ -254,9 +261,10 @@ impl Pass {
     /// Verifies the versions, then applies and verifies all settings.
     async fn finish(&mut self) -> Result<(), Error> {
         // The scan only serves as the verification if no copy has delayed this step.
-        let select: fn(&Bucket) -> bool = match self.buckets.iter().any(|it| it.has_work()) {
-            true => |_| true,
-            false => |bucket| !bucket.is_verified(),
+        let select: fn(&Bucket) -> bool = if self.buckets.iter().any(|bucket| bucket.has_work()) {
+            |_| true
+        } else {
+            |bucket| !bucket.is_verified()
         };
         self.walk(Phase::Verify, select).await?;
         self.seal().await?;
@@ -314,7 +322,7 @@ impl Pass {
                 result => result,
             }
         };
-        let buckets = Vec::from_iter(self.buckets.iter().filter(|it| select(it)).cloned());
+        let buckets = Vec::from_iter(self.buckets.iter().filter(|bucket| select(bucket)).cloned());
         let walks = stream::iter(buckets).map(walk);
         walks
             .buffer_unordered(CONCURRENT_BUCKETS)
@@ -324,7 +332,8 @@ impl Pass {
 
     /// Reports the source's tiers, and the master keys that the target lacks.
     async fn report_missing_services(&self) {
-        let (context, reporter) = (&self.context, &self.context.reporter);
+        let context = &self.context;
+        let reporter = &self.context.reporter;
         let tiers = AdminRequest::new(&context.source, Method::GET, "tier");
         // Servers without tiering fail this request.
         for tier in array_items(&tiers.read_optional_json().await.unwrap_or_default()) {
@@ -386,9 +395,10 @@ async fn select_buckets(
         error.map(report).is_none()
     });
     for name in existing.difference(&names) {
-        let message = match state.owns_bucket(name) {
-            true => "was deleted from the source, but is kept; `rb --force` removes it",
-            false => "exists only on the target, and is kept",
+        let message = if state.owns_bucket(name) {
+            "was deleted from the source, but is kept; `rb --force` removes it"
+        } else {
+            "exists only on the target, and is kept"
         };
         report_bucket(context, FindingKind::Warning, name, message);
     }
@@ -409,7 +419,10 @@ async fn check_movable(
     settings: &Settings,
     buckets: &BTreeSet<String>,
 ) -> Result<(), Error> {
-    let obstacle = if let Some(name) = buckets.iter().find(|it| settings.source_replicates(it)) {
+    let obstacle = if let Some(name) = buckets
+        .iter()
+        .find(|bucket| settings.source_replicates(bucket))
+    {
         format!(
             "the replication rules of `{name}` could delete its replicas too. Remove them first"
         )

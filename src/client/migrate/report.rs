@@ -121,7 +121,10 @@ impl Reporter {
     }
 
     pub(crate) fn begin(&self, phase: Phase) {
-        self.count(|it| (it.phase, it.listed) = (phase, 0));
+        self.count(|progress| {
+            progress.phase = phase;
+            progress.listed = 0;
+        });
     }
 
     /// Reports a finding that is not about an object.
@@ -152,10 +155,10 @@ impl Reporter {
     }
 
     fn report_finding(&self, finding: &Finding) {
-        self.count(|it| match finding.kind {
+        self.count(|progress| match finding.kind {
             FindingKind::Warning | FindingKind::Removal | FindingKind::Repair => {}
-            FindingKind::Failure => it.failures += 1,
-            FindingKind::Difference => it.differences += 1,
+            FindingKind::Failure => progress.failures += 1,
+            FindingKind::Difference => progress.differences += 1,
         });
         (self.on_finding)(finding);
     }
@@ -167,10 +170,13 @@ mod tests {
 
     #[test]
     fn remaining_time_is_unknown_until_something_is_copied() {
-        let (mut progress, minute) = (Progress::default(), Duration::from_secs(60));
-        (progress.versions_total, progress.bytes_total) = (40, 4000);
+        let mut progress = Progress::default();
+        let minute = Duration::from_secs(60);
+        progress.versions_total = 40;
+        progress.bytes_total = 4000;
         assert_eq!(progress.remaining_time(minute), None);
-        (progress.versions_copied, progress.bytes_copied) = (10, 1000);
+        progress.versions_copied = 10;
+        progress.bytes_copied = 1000;
         assert_eq!(progress.remaining_time(minute), Some(3 * minute));
     }
 }

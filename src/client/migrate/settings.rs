@@ -231,10 +231,11 @@ impl Settings {
         state: &State,
         has_own_buckets: bool,
     ) {
-        let is_identity = |it: &&Setting| matches!(it, Setting::Identity(..));
-        let differs = |it: &&Setting| self.source.value(it) != self.target.value(it);
-        let is_own =
-            |it: &Setting| self.target.value(it).is_some() && !state.knows(&it.to_string());
+        let is_identity = |setting: &&Setting| matches!(setting, Setting::Identity(..));
+        let differs = |setting: &&Setting| self.source.value(setting) != self.target.value(setting);
+        let is_own = |setting: &Setting| {
+            self.target.value(setting).is_some() && !state.knows(&setting.to_string())
+        };
         let is_shared = has_own_buckets
             || self
                 .target
@@ -249,13 +250,12 @@ impl Settings {
         {
             return;
         }
-        let changes = self
-            .source
-            .0
-            .iter()
-            .filter(|(it, entry)| is_identity(it) && differs(it) && entry.canonical.is_some());
-        let (grants, others): (Vec<_>, Vec<_>) = changes
-            .partition(|(it, entry)| is_admin_grant(it, entry, [&self.source, &self.target]));
+        let changes = self.source.0.iter().filter(|(setting, entry)| {
+            is_identity(setting) && differs(setting) && entry.canonical.is_some()
+        });
+        let (grants, others): (Vec<_>, Vec<_>) = changes.partition(|(setting, entry)| {
+            is_admin_grant(setting, entry, [&self.source, &self.target])
+        });
         let mut withhold = |entries: &[(&Setting, _)], reason| {
             for (setting, _) in entries {
                 self.withheld.entry((*setting).clone()).or_insert(reason);
@@ -268,7 +268,7 @@ impl Settings {
         );
         if grants
             .iter()
-            .any(|(it, entry)| restricts(it, entry, &self.source))
+            .any(|(setting, entry)| restricts(setting, entry, &self.source))
         {
             withhold(
                 &others,
@@ -289,7 +289,7 @@ impl Settings {
         [IdentityKind::User, IdentityKind::AccessKey]
             .map(setting)
             .iter()
-            .any(|it| self.source.0.contains_key(it))
+            .any(|setting| self.source.0.contains_key(setting))
     }
 
     /// Withholds the lifecycle rules of a bucket that lacks versions. They could expire a version
@@ -314,11 +314,13 @@ impl Settings {
     pub(crate) fn withhold_unsafe_grants(&mut self, context: &Context, state: &State) {
         let overwrites = context.options.own_data == OwnData::Overwrite;
         let root = Setting::Identity(IdentityKind::User, context.target_root.clone());
-        let is_foreign = |it: &Setting| match self.target.value(it) {
+        let is_foreign = |setting: &Setting| match self.target.value(setting) {
             Some(value) => {
-                !overwrites && !state.knows(&it.to_string()) && Some(value) != self.source.value(it)
+                !overwrites
+                    && !state.knows(&setting.to_string())
+                    && Some(value) != self.source.value(setting)
             }
-            None => *it == root,
+            None => *setting == root,
         };
         let mut withheld = Vec::new();
         for (setting, entry) in &self.source.0 {
@@ -373,7 +375,8 @@ impl Settings {
     }
 
     fn decide(&self, setting: &Setting, to: Option<&Entry>, state: &State, own: OwnData) -> Action {
-        let (name, current) = (setting.to_string(), self.target.value(setting));
+        let name = setting.to_string();
+        let current = self.target.value(setting);
         let is_unsupported =
             self.source.0.contains_key(setting) && self.source.value(setting).is_none();
         if current == to.and_then(|entry| entry.canonical.as_deref()) {
@@ -390,7 +393,7 @@ impl Settings {
             Action::KeepOwn
         } else if own == OwnData::Overwrite || state.is_untouched(&name, current) {
             let hold = self.hold.filter(|_| !self.source.0.contains_key(setting));
-            hold.map_or(Action::Change, |it| Action::Withhold(it.explain()))
+            hold.map_or(Action::Change, |hold| Action::Withhold(hold.explain()))
         } else if to.is_none() && !state.knows(&name) {
             Action::KeepOwn
         } else {
@@ -414,7 +417,8 @@ impl Settings {
     /// Discards the record of a bucket that the target does not have.
     pub(crate) fn forget_bucket(bucket: &str, state: &mut State) {
         let history = state.history_mut(bucket);
-        (history.verified_ms, history.is_complete) = (None, false);
+        history.verified_ms = None;
+        history.is_complete = false;
         for kind in BucketSetting::ALL {
             state.confirm(Setting::Bucket(bucket.to_owned(), kind).to_string(), None);
         }
@@ -443,14 +447,19 @@ impl Settings {
             state.save(context).await?;
             identity::apply(context, &changes, &self.target).await?;
             bucket::apply(context, &changes, self).await?;
-            let changed: Vec<_> = changes.iter().map(|(it, _)| (*it).clone()).collect();
+            let changed: Vec<_> = changes
+                .iter()
+                .map(|(setting, _)| (*setting).clone())
+                .collect();
             let root = Some(&*context.target_root).filter(|_| self.with_identities);
             let after = Snapshot::read(context, &context.target, &self.buckets, root).await?;
             for setting in changed
                 .iter()
-                .filter(|it| after.value(it) != self.target.value(it))
+                .filter(|setting| after.value(setting) != self.target.value(setting))
             {
-                context.reporter.count(|it| it.settings_changed += 1);
+                context
+                    .reporter
+                    .count(|progress| progress.settings_changed += 1);
                 if !self.source.0.contains_key(setting) {
                     context.reporter.report(
                         FindingKind::Removal,
@@ -463,8 +472,10 @@ impl Settings {
             known.extend(changed);
         }
         for setting in known {
-            let (current, intended) = (self.target.value(&setting), self.intended(&setting, stage));
-            if intended.is_some_and(|to| to.and_then(|it| it.canonical.as_deref()) == current) {
+            let current = self.target.value(&setting);
+            let intended = self.intended(&setting, stage);
+            if intended.is_some_and(|to| to.and_then(|entry| entry.canonical.as_deref()) == current)
+            {
                 state.confirm(setting.to_string(), current);
             }
         }
@@ -474,7 +485,9 @@ impl Settings {
     /// Reports what a pass would leave different, and counts what it would change.
     pub(crate) fn report_forecast(&self, context: &Context, state: &State) {
         let count = self.report(context, state, |_| {});
-        context.reporter.count(|it| it.settings_changed = count);
+        context
+            .reporter
+            .count(|progress| progress.settings_changed = count);
     }
 
     /// Reports what no pass changes.
@@ -498,13 +511,16 @@ impl Settings {
 
     /// Reports what no pass changes. Calls `on_change` for the other differences, and counts them.
     fn report(&self, context: &Context, state: &State, on_change: impl Fn(&Setting)) -> u64 {
-        let (reporter, own, mut count) = (&context.reporter, context.options.own_data, 0);
+        let reporter = &context.reporter;
+        let own = context.options.own_data;
+        let mut count = 0;
         for setting in self.all() {
             let entry = self.source.0.get(setting);
             if let Some(obstacle) = entry.and_then(|entry| entry.obstacle.as_ref()) {
-                let kind = match self.has_substitute(setting, state) || setting.is_advisory() {
-                    true => FindingKind::Warning,
-                    false => FindingKind::Difference,
+                let kind = if self.has_substitute(setting, state) || setting.is_advisory() {
+                    FindingKind::Warning
+                } else {
+                    FindingKind::Difference
                 };
                 reporter.report(
                     kind,
@@ -533,7 +549,7 @@ impl Settings {
                     let message = "is not the source's, but stays in force. Remove or replace it";
                     reporter.report(FindingKind::Difference, setting, message);
                 }
-                Action::Change if entry.is_none_or(|it| it.obstacle.is_none()) => {
+                Action::Change if entry.is_none_or(|entry| entry.obstacle.is_none()) => {
                     count += 1;
                     on_change(setting);
                 }
@@ -602,7 +618,7 @@ fn normalize_policy(policy: &mut Value) {
                 // The key of a condition has a colon.
                 let is_list = ["Statement", "Action", "Resource", "AWS"]
                     .iter()
-                    .any(|it| name.ends_with(it))
+                    .any(|suffix| name.ends_with(suffix))
                     || name.contains(':') && !value.is_object();
                 if name == "Principal" && value == "*" {
                     *value = serde_json::json!({ "AWS": "*" });

@@ -104,7 +104,7 @@ impl SettingsCopier {
             let context = &self.context;
             let lister = VersionLister::new(Arc::clone(&context.target), name, "");
             let next = |mut lister: VersionLister| async {
-                Ok(lister.next_key().await?.map(|it| (it, lister)))
+                Ok(lister.next_key().await?.map(|versions| (versions, lister)))
             };
             let emptied = stream::try_unfold(lister, next).try_for_each_concurrent(
                 context.options.workers.get(),
@@ -151,7 +151,8 @@ impl SettingsCopier {
 
     /// Copies the settings of `buckets`, or the identities if there are none.
     async fn copy(&self, buckets: BTreeSet<String>) -> Result<(), Error> {
-        let (context, with_identities) = (&self.context, buckets.is_empty());
+        let context = &self.context;
+        let with_identities = buckets.is_empty();
         let mut state = State::default();
         let mut settings = Settings::read(context, &state, buckets, with_identities).await?;
         settings.withhold_unsafe_grants(context, &state);

@@ -45,7 +45,7 @@ impl Record {
         let histories = self
             .histories
             .into_iter()
-            .map(|(name, it)| (name, it.reverse()));
+            .map(|(name, history)| (name, history.reverse()));
         Self {
             histories: histories.collect(),
             source_drives: BTreeSet::new(),
@@ -70,7 +70,7 @@ async fn fetch(
     let json = decrypt_payload(client.require_secret()?, &response.body);
     Ok(Some((
         response.header("etag").to_owned(),
-        json.and_then(|it| serde_json::from_slice(&it).ok()),
+        json.and_then(|json| serde_json::from_slice(&json).ok()),
     )))
 }
 
@@ -82,7 +82,11 @@ impl Context {
             .key(STATE_BUCKET, &self.source_id)
             .head(None)
             .await?;
-        if stored.as_ref().map_or("", |it| it.header("etag")) != *self.record_etag.lock() {
+        if stored
+            .as_ref()
+            .map_or("", |response| response.header("etag"))
+            != *self.record_etag.lock()
+        {
             return Err(Error::Config(
                 "another pass has changed the record of the migration. Run one at a time"
                     .to_owned(),
@@ -108,31 +112,41 @@ impl State {
     ///
     /// [`Error::Config`] if the options could delete unrelated data, or the arguments seem swapped.
     pub(crate) async fn load(context: &Context) -> Result<Self, Error> {
-        let (old, new, options) = (
-            context.source.name(),
-            context.target.name(),
-            &context.options,
-        );
+        let old = context.source.name();
+        let new = context.target.name();
+        let options = &context.options;
         let (own, opposite) = tokio::try_join!(
             fetch(&context.target, &context.source_id),
             fetch(&context.source, &context.target_id)
         )?;
         let (etag, stored) = own.unwrap_or_default();
         let current = match opposite.map(|(_, record)| record.unwrap_or_default()) {
-            Some(it)
+            Some(opposite)
                 if stored
                     .as_ref()
-                    .is_some_and(|own| own.reversals >= it.reversals) =>
+                    .is_some_and(|own| own.reversals >= opposite.reversals) =>
             {
                 stored.clone()
             }
-            Some(it) if it.histories.values().any(|it| !it.suspended.is_empty()) => {
+            Some(opposite)
+                if opposite
+                    .histories
+                    .values()
+                    .any(|history| !history.suspended.is_empty()) =>
+            {
                 return Err(Error::Config(format!(
                     "a move from `{new}` was interrupted. Finish it, or end it with \
                      `migrate {new} {old} --bucket NAME`"
                 )));
             }
-            Some(it) if it.histories.values().any(|it| it.seal.is_some()) => Some(it.reverse()),
+            Some(opposite)
+                if opposite
+                    .histories
+                    .values()
+                    .any(|history| history.seal.is_some()) =>
+            {
+                Some(opposite.reverse())
+            }
             Some(_) if options.own_data != OwnData::Keep => {
                 return Err(Error::Config(format!(
                     "no final pass from `{new}` to `{old}` is on record, so the arguments seem to be \
@@ -141,7 +155,7 @@ impl State {
             }
             _ => stored.clone(),
         };
-        let is_unknown = current.as_ref().is_none_or(|it| it.is_partial);
+        let is_unknown = current.as_ref().is_none_or(|record| record.is_partial);
         if is_unknown
             && options.own_data == OwnData::Overwrite
             && !options.is_forced
@@ -184,7 +198,11 @@ impl State {
         self.current
             .source_drives
             .clone_from(&context.source_drives.lock().await.known);
-        if self.stored.as_ref().is_none_or(|it| *it == self.current) {
+        if self
+            .stored
+            .as_ref()
+            .is_none_or(|stored| *stored == self.current)
+        {
             return Ok(());
         }
         let json = serde_json::json!(self.current).to_string();
@@ -219,7 +237,7 @@ impl State {
         self.current
             .histories
             .values()
-            .any(|it| it.moved_ms.is_some())
+            .any(|history| history.moved_ms.is_some())
     }
 
     /// Returns whether the target was the source of an earlier migration.

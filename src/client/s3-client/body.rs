@@ -111,9 +111,10 @@ impl RequestBody {
             let chunk = chunk.filter(|chunk| chunk.len() as u64 <= self.remaining);
             self.chunk = chunk.ok_or_else(|| io::Error::other("it has an unexpected length"))?;
         }
-        let len = match self.limiter.is_some() || self.progress.is_some() {
-            true => self.chunk.len().min(FRAME_LEN),
-            false => self.chunk.len().min(UNTHROTTLED_FRAME_LEN),
+        let len = if self.limiter.is_some() || self.progress.is_some() {
+            self.chunk.len().min(FRAME_LEN)
+        } else {
+            self.chunk.len().min(UNTHROTTLED_FRAME_LEN)
         };
         if let Some(limiter) = &self.limiter {
             let wait = self

@@ -178,7 +178,12 @@ impl S3Client {
                 .virtual_hosted
                 .unwrap_or_else(|| authority.host().ends_with(AWS_DOMAIN)),
             signers: Mutex::default(),
-            regions: Mutex::new(region.map(|it| (String::new(), it)).into_iter().collect()),
+            regions: Mutex::new(
+                region
+                    .map(|region| (String::new(), region))
+                    .into_iter()
+                    .collect(),
+            ),
             transport,
         })
     }
@@ -521,7 +526,9 @@ impl S3Client {
                 |(error, _)| error.to_string(),
                 |(response, _)| response.status.to_string(),
             );
-            let (method, path, query) = (&request.method, request.path(true), &request.query);
+            let method = &request.method;
+            let path = request.path(true);
+            let query = &request.query;
             // A failure to print cannot be reported.
             let _ = writeln!(stderr(), "{method} {path}?{query}: {outcome}");
         }
@@ -546,7 +553,9 @@ impl S3Client {
     ) -> Result<Response<Incoming>, (Error, bool)> {
         let activity = body.activity();
         let http_request = self.build_request(request, region, body);
-        let response = self.client.request(http_request.map_err(|it| (it, true))?);
+        let response = self
+            .client
+            .request(http_request.map_err(|error| (error, true))?);
         let response = tokio::select! {
             biased;
             response = response => response,
@@ -567,9 +576,10 @@ impl S3Client {
         request: &ApiRequest,
     ) -> Result<ApiResponse, (Error, bool)> {
         let is_success = head.status.is_success();
-        let len_max = match is_success {
-            true => request.response_len_max,
-            false => MAX_XML_LEN,
+        let len_max = if is_success {
+            request.response_len_max
+        } else {
+            MAX_XML_LEN
         };
         let expected = usize::try_from(incoming.size_hint().lower()).unwrap_or(0);
         let mut body = BytesMut::with_capacity(expected.min(MAX_BODY_PREALLOC).min(len_max));

@@ -43,8 +43,9 @@ impl RemoteKey<'_> {
         };
         let find = |name: &str| {
             let mut entries = result.children.iter().filter(|entry| entry.name == name);
-            entries
-                .find(|it| child_text(it, "Key") == self.key && id.is_none_or(|id| has_id(it, id)))
+            entries.find(|entry| {
+                child_text(entry, "Key") == self.key && id.is_none_or(|id| has_id(entry, id))
+            })
         };
         if let Some(error) = find("Error") {
             return Err(Error::Api(Box::new(ApiError {

@@ -102,9 +102,12 @@ impl ListQuery {
         let document = Element::parse(body, root, MAX_XML_LEN).ok()?;
         let field = |name| child_text(&document, name);
         let is_encoded = field("EncodingType") == "url";
-        let decode = |text: &str| match is_encoded {
-            true => url_decode(text).filter(|text| !text.is_empty()),
-            false => non_empty(text),
+        let decode = |text: &str| {
+            if is_encoded {
+                url_decode(text).filter(|text| !text.is_empty())
+            } else {
+                non_empty(text)
+            }
         };
         let mut page = ListPage::default();
         for child in &document.children {

@@ -104,7 +104,11 @@ impl VersionLister {
     async fn fill(&mut self) -> Result<(), Error> {
         while self.page.is_empty() && !self.is_finished {
             let page = self.fetch().await?;
-            self.page = page.entries.into_iter().map(|it| it.version).collect();
+            self.page = page
+                .entries
+                .into_iter()
+                .map(|entry| entry.version)
+                .collect();
             match page.next {
                 Some(next) => self.query.markers = next.markers,
                 None => self.is_finished = true,

@@ -73,7 +73,8 @@ impl RemoteKey<'_> {
         number: u32,
         payload: Payload<'_, '_>,
     ) -> Result<UploadedPart, Error> {
-        let (checksum, len) = (payload.checksum(), payload.len());
+        let checksum = payload.checksum();
+        let len = payload.len();
         let request = self.part_request(upload_id, number);
         let (stored, response) = self.send_payload(request, payload).await?;
         let sse_c = response.header("x-amz-server-side-encryption-customer-algorithm");
@@ -115,7 +116,8 @@ impl RemoteKey<'_> {
         upload_id: &str,
         algorithm: ChecksumAlgorithm,
     ) -> Result<BTreeMap<u32, UploadedPart>, Error> {
-        let (mut parts, mut marker) = (BTreeMap::new(), 0_u32);
+        let mut parts = BTreeMap::new();
+        let mut marker = 0_u32;
         loop {
             let request = self.upload_request(Method::GET, upload_id);
             let request = request.query("part-number-marker", &marker.to_string());
@@ -198,5 +200,7 @@ fn checksum_matches(result: &Element, parts: &[UploadedPart]) -> Option<bool> {
     // Older servers return a composite checksum regardless of the requested type.
     let expected = [combine_crcs(&parts), composite_checksum(&checksums)];
     let mut expected = expected.iter().flatten();
-    Some(expected.any(|it| it.to_text() == reported || it.checksum.to_base64() == reported))
+    Some(expected.any(|expected| {
+        expected.to_text() == reported || expected.checksum.to_base64() == reported
+    }))
 }

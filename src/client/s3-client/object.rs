@@ -92,7 +92,8 @@ impl RemoteKey<'_> {
                 self.client.send(&request.body(bytes)).await
             }
             Payload::Streamed(read, range, _) => {
-                let (request, range) = (&request, &range);
+                let request = &request;
+                let range = &range;
                 let attempt = || async move {
                     let body = read(range.clone()).await?;
                     self.client.send_stream(request, len, body).await

@@ -139,12 +139,15 @@ impl RemoteKey<'_> {
             attributes: merge_attributes(version, &stored, now),
             ..version.clone()
         };
-        let changeable = |it: &VersionAttributes| {
+        let changeable = |attributes: &VersionAttributes| {
             let lock = (
-                it.lock.legal_hold == Some(true),
-                it.lock.retention.filter(|it| it.until > now),
+                attributes.lock.legal_hold == Some(true),
+                attributes
+                    .lock
+                    .retention
+                    .filter(|retention| retention.until > now),
             );
-            (it.tags.clone(), (!is_hidden).then_some(lock))
+            (attributes.tags.clone(), (!is_hidden).then_some(lock))
         };
         let ChangeTimes {
             tags,
@@ -194,28 +197,29 @@ impl RemoteKey<'_> {
         stored: Option<&VersionAttributes>,
         now: Timestamp,
     ) -> Result<(), Error> {
-        let (VersionAttributes { tags, lock, .. }, changed) =
-            (&version.attributes, version.changed);
+        let VersionAttributes { tags, lock, .. } = &version.attributes;
+        let changed = version.changed;
         let tag_set = TagSet::new(tags.clone().into_iter().collect(), TagTarget::Object);
         let is_held = lock.legal_hold == Some(true);
         // S3 rejects a retention that has ended.
-        let retention = lock.retention.filter(|it| it.until > now);
+        let retention = lock.retention.filter(|retention| retention.until > now);
         let updates = [
             (
                 "tagging",
-                changed.tags.is_some() && stored.is_none_or(|it| it.tags != *tags),
+                changed.tags.is_some() && stored.is_none_or(|stored| stored.tags != *tags),
                 s3_types::tagging(&tag_set.unwrap_or_default()),
             ),
             (
                 "legal-hold",
                 changed.legal_hold.is_some()
-                    && stored.is_none_or(|it| (it.lock.legal_hold == Some(true)) != is_held),
+                    && stored
+                        .is_none_or(|stored| (stored.lock.legal_hold == Some(true)) != is_held),
                 s3_types::legal_hold(is_held),
             ),
             (
                 "retention",
                 changed.retention.is_some()
-                    && stored.is_none_or(|it| it.lock.retention != lock.retention),
+                    && stored.is_none_or(|stored| stored.lock.retention != lock.retention),
                 s3_types::retention(retention),
             ),
         ];
@@ -241,7 +245,8 @@ fn merge_attributes(
     stored: &VersionAttributes,
     now: Timestamp,
 ) -> VersionAttributes {
-    let (mut merged, changed) = (version.attributes.clone(), version.changed);
+    let mut merged = version.attributes.clone();
+    let changed = version.changed;
     if changed.tags.is_none() && !stored.tags.is_empty() {
         merged.tags.clone_from(&stored.tags);
     }
@@ -258,7 +263,7 @@ fn merge_attributes(
         lock.retention = stored.lock.retention.or(lock.retention);
     }
     // MinIO rejects a retention that has ended.
-    lock.retention.take_if(|it| it.until <= now);
+    lock.retention.take_if(|retention| retention.until <= now);
     merged
 }
 
@@ -339,10 +344,12 @@ mod tests {
 
     #[test]
     fn update_keeps_unchanged_values_and_compliance_retention() {
-        let (mut version, mut stored) = (ForeignVersion::default(), VersionAttributes::default());
+        let mut version = ForeignVersion::default();
+        let mut stored = VersionAttributes::default();
         stored.tags.insert("a".to_owned(), "b".to_owned());
         stored.lock.legal_hold = Some(true);
-        let (now, until) = (Timestamp::from_millis(1), Timestamp::from_millis(2));
+        let now = Timestamp::from_millis(1);
+        let until = Timestamp::from_millis(2);
         for (mode, changed, is_kept) in [
             (RetentionMode::Governance, None, true),
             (RetentionMode::Governance, Some(1), false),

@@ -99,9 +99,10 @@ impl RemoteKey<'_> {
         let etag = format!("\"{}\"", version.etag);
         set_header(&mut request.headers, "if-match", &etag)?;
         let download = self.client.open(&request).await?;
-        match content_length(&download.headers) == Some(range.end - range.start) {
-            true => Ok(download.body),
-            false => Err(Error::InvalidResponse(self.name())),
+        if content_length(&download.headers) == Some(range.end - range.start) {
+            Ok(download.body)
+        } else {
+            Err(Error::InvalidResponse(self.name()))
         }
     }
 

@@ -82,9 +82,10 @@ impl ApiRequest {
     /// Asks to bypass GOVERNANCE retention, if `bypass` is set.
     pub fn bypass_governance(self, bypass: bool) -> Self {
         let value = HeaderValue::from_static("true");
-        match bypass {
-            true => self.header("x-amz-bypass-governance-retention", value),
-            false => self,
+        if bypass {
+            self.header("x-amz-bypass-governance-retention", value)
+        } else {
+            self
         }
     }
 
@@ -177,7 +178,8 @@ impl ApiResponse {
             Err(_) => {
                 let json = serde_json::from_slice(&self.body).unwrap_or_default();
                 let error: ErrorResponse = admin_types::from_response(&json).unwrap_or_default();
-                (api_error.code, api_error.message) = (error.code, error.message);
+                api_error.code = error.code;
+                api_error.message = error.message;
             }
         }
         if api_error.code.is_empty() {

@@ -39,7 +39,8 @@ impl Service<Name> for Resolver {
     }
 
     fn call(&mut self, name: Name) -> Self::Future {
-        let (name, port) = (name.as_str().to_ascii_lowercase(), self.port);
+        let name = name.as_str().to_ascii_lowercase();
+        let port = self.port;
         let matches_host =
             |(host, _): &&HostOverride| *host == name || *host == format!("{name}:{port}");
         let overridden = self

@@ -57,7 +57,8 @@ mod tests {
 
     #[test]
     fn page_of_a_proxy_is_not_accepted() {
-        let (proxy, known) = (("server", "nginx"), Responder::Sarsen("a".to_owned()));
+        let proxy = ("server", "nginx");
+        let known = Responder::Sarsen("a".to_owned());
         for status in [200, 204, 400, 404, 412] {
             assert!(!accepts(&Responder::WithRequestId, status, proxy));
             assert!(accepts(

@@ -53,7 +53,8 @@ impl SseRules {
         let Some(SseMode::Customer(key)) = self.mode_for(object) else {
             return HeaderMap::new();
         };
-        let (key, md5) = (STANDARD.encode(key), STANDARD.encode(Md5::digest(key)));
+        let md5 = STANDARD.encode(Md5::digest(key));
+        let key = STANDARD.encode(key);
         let pairs = [
             ("-customer-algorithm", "AES256"),
             ("-customer-key", &key),

@@ -41,7 +41,8 @@ async fn serve(responses: Vec<String>) -> (Arc<S3Client>, Arc<Mutex<Vec<String>>
     tokio::spawn(async move {
         let mut open = Vec::new();
         for response in responses {
-            let (mut socket, mut head) = (listener.accept().await.unwrap().0, vec![0; 4096]);
+            let mut socket = listener.accept().await.unwrap().0;
+            let mut head = vec![0; 4096];
             let len = socket.read(&mut head).await.unwrap();
             seen.lock()
                 .push(String::from_utf8_lossy(&head[..len]).into_owned());
@@ -105,7 +106,8 @@ async fn status_200_alone_confirms_no_operation() {
             key: "k",
         };
         let read: &ReadRange<'_> = &|_| async { Ok(zeros(0)) }.boxed();
-        let (payload, headers) = (|| Payload::Streamed(read, 0..0, None), HeaderMap::new());
+        let payload = || Payload::Streamed(read, 0..0, None);
+        let headers = HeaderMap::new();
         let query = ListQuery::new(ListKind::Objects, "");
         let errors = [
             key.put_object(None, &headers, payload()).await.err(),
@@ -132,7 +134,9 @@ async fn batch_deletion_fails_for_versions_that_the_result_omits() {
     let objects = [("a", Some("1")), ("a", Some("2")), ("b", None), ("c", None)];
     let objects = objects.map(|(key, id)| (key.to_owned(), id.map(str::to_owned)));
     let outcomes = client.delete_objects("b", &objects, false).await.unwrap();
-    let codes = outcomes.iter().map(|it| it.as_ref().err().map(Error::code));
+    let codes = outcomes
+        .iter()
+        .map(|outcome| outcome.as_ref().err().map(Error::code));
     assert!(codes.eq([None, Some(""), Some("AccessDenied"), Some("")]));
 }
 

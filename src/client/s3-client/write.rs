@@ -45,9 +45,9 @@ pub enum Written {
 impl ForeignVersion {
     /// Returns whether a copy lacks the version's checksum, because that of a part is unknown.
     pub fn loses_checksum(&self) -> bool {
-        self.checksum.is_some_and(|it| match self.parts[..] {
-            [] => it.kind == ChecksumType::Composite,
-            _ => !parts_match(&it, &self.parts),
+        self.checksum.is_some_and(|stored| match self.parts[..] {
+            [] => stored.kind == ChecksumType::Composite,
+            _ => !parts_match(&stored, &self.parts),
         })
     }
 
@@ -203,8 +203,12 @@ impl RemoteKey<'_> {
         }
         let checksum = version
             .checksum
-            .filter(|it| it.kind == ChecksumType::FullObject);
-        let payload = Payload::Streamed(read, 0..version.size, checksum.map(|it| it.checksum));
+            .filter(|stored| stored.kind == ChecksumType::FullObject);
+        let payload = Payload::Streamed(
+            read,
+            0..version.size,
+            checksum.map(|stored| stored.checksum),
+        );
         self.put_object(identity.id, &headers, payload).await
     }
 
@@ -217,8 +221,8 @@ impl RemoteKey<'_> {
     ) -> Result<Stored, Error> {
         let checksum = version
             .checksum
-            .filter(|it| parts_match(it, &version.parts))
-            .map(|it| (it.checksum.algorithm(), it.kind));
+            .filter(|stored| parts_match(stored, &version.parts))
+            .map(|stored| (stored.checksum.algorithm(), stored.kind));
         let upload_id = self.create_upload(identity.id, headers, checksum).await?;
         let upload = async {
             let parts = part_ranges(version, checksum.is_some());
@@ -271,9 +275,10 @@ fn part_ranges(version: &ForeignVersion, with_checksums: bool) -> Vec<PartRange>
         size: SPLIT_PART_LEN.min(version.size - index * SPLIT_PART_LEN),
         checksum: None,
     });
-    let parts = match version.parts.is_empty() {
-        true => split.collect(),
-        false => version.parts.clone(),
+    let parts = if version.parts.is_empty() {
+        split.collect()
+    } else {
+        version.parts.clone()
     };
     let mut end = 0;
     let locate = |(part, number): (ForeignPart, u32)| {
@@ -330,7 +335,8 @@ fn identity_headers(version: &ForeignVersion) -> Result<HeaderMap, Error> {
 
 /// Adds the times of the tags and the lock to the [`origin_headers`].
 fn change_headers(version: &ForeignVersion) -> Result<HeaderMap, Error> {
-    let (mut headers, changed) = (origin_headers(version)?, version.changed);
+    let mut headers = origin_headers(version)?;
+    let changed = version.changed;
     for (name, nanos) in [
         ("x-minio-source-replication-tagging-timestamp", changed.tags),
         (

@@ -105,7 +105,9 @@ impl BucketSetting {
         match self {
             Self::ObjectLock(config) => bucket.object_lock = Some(*config),
             Self::Lifecycle(rules) => bucket.lifecycle.clone_from(rules),
-            Self::Replication(change) => bucket.update_replication(|it| it.apply(change)),
+            Self::Replication(change) => {
+                bucket.update_replication(|replication| replication.apply(change))
+            }
             Self::Cors(rules) => bucket.cors.clone_from(rules),
             Self::Notification(rules) => bucket.notification.clone_from(rules),
             Self::PublicAccessBlock(block) => bucket.public_access_block = *block,
@@ -222,9 +224,10 @@ impl Bucket {
         }
         let keeps_all_versions =
             self.versioning == Versioning::Enabled && self.versioning_exclusions.is_none();
-        match self.object_lock.is_some() && !keeps_all_versions {
-            true => Err(CommandError::ObjectLockNeedsVersioning),
-            false => Ok(()),
+        if self.object_lock.is_some() && !keeps_all_versions {
+            Err(CommandError::ObjectLockNeedsVersioning)
+        } else {
+            Ok(())
         }
     }
 
@@ -242,7 +245,8 @@ impl Bucket {
     pub(crate) fn configure(&mut self, command: &Command) {
         match command {
             Command::SetVersioning { versioning, .. } => {
-                (self.versioning, self.versioning_exclusions) = (*versioning, None);
+                self.versioning = *versioning;
+                self.versioning_exclusions = None;
             }
             Command::SetBucketTags { tags, .. } => self.tags.clone_from(tags),
             Command::SetBucketPolicy { policy, .. } => self.policy.clone_from(policy),
@@ -251,7 +255,8 @@ impl Bucket {
                 bucket_key,
                 ..
             } => {
-                (self.encryption, self.bucket_key) = (encryption.clone(), *bucket_key);
+                self.encryption = encryption.clone();
+                self.bucket_key = *bucket_key;
             }
             Command::SetBucketQuota { quota, .. } => self.quota = *quota,
             Command::SetBucketSetting { setting, .. } => setting.apply(self),
@@ -354,7 +359,8 @@ impl State {
     ) -> Result<(), CommandError> {
         let mut bucket = self.bucket_with_id_mut(name, id)?;
         if !bucket.deleting {
-            (bucket.deleting, bucket.closed_epoch) = (true, epoch.as_u64());
+            bucket.deleting = true;
+            bucket.closed_epoch = epoch.as_u64();
         }
         Ok(())
     }
@@ -457,7 +463,8 @@ mod tests {
         let mut state = State::default();
         state.apply(5, &create("abc", 5)).unwrap();
         let set_quota = |id| {
-            let (name, quota) = ("abc".to_owned(), Some(1));
+            let name = "abc".to_owned();
+            let quota = Some(1);
             Command::SetBucketQuota { name, quota }.for_bucket("abc", BucketId::from_u64(id))
         };
         assert_eq!(

@@ -112,9 +112,10 @@ impl RaftRequest {
             Request::Probe(request) => Self::Probe(request.process),
             Request::Propose(request) => {
                 let command = serde_json::from_slice(&request.command).ok()?;
-                match request.proxy {
-                    true => Self::ProxyPropose(command),
-                    false => Self::Propose(command),
+                if request.proxy {
+                    Self::ProxyPropose(command)
+                } else {
+                    Self::Propose(command)
                 }
             }
             Request::ReadIndex(request) if request.proxy => Self::ProxyBarrier,

@@ -248,7 +248,7 @@ impl Command {
             Self::Deduplicated { command, .. }
             | Self::Limited { command, .. }
             | Self::ForBucket { command, .. } => command.innermost(),
-            Self::AtFormatLevel(it) => it.command().map_or(self, Self::innermost),
+            Self::AtFormatLevel(encoded) => encoded.command().map_or(self, Self::innermost),
             Self::Bootstrap { .. }
             | Self::Pools(_)
             | Self::GrantAllSlots { .. }

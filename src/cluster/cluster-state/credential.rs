@@ -29,7 +29,8 @@ impl Credential {
     ///
     /// Fails if the system random number generator fails.
     pub fn random() -> Result<Self, getrandom::Error> {
-        let (mut name, mut secret) = ([0; 20], [0; 40]);
+        let mut name = [0; 20];
+        let mut secret = [0; 40];
         getrandom::fill(&mut name)?;
         getrandom::fill(&mut secret)?;
         Ok(Self {

@@ -169,9 +169,10 @@ impl ClusterState {
             let Quorum::Read { node, last } = classify(&self.survey().await, self.member) else {
                 return false;
             };
-            let image = match node == self.node {
-                true => Some(self.logged_image()),
-                false => self.fetch_image(node, ImageKind::WholeLog).await,
+            let image = if node == self.node {
+                Some(self.logged_image())
+            } else {
+                self.fetch_image(node, ImageKind::WholeLog).await
             };
             let is_usable =
                 |image: &StateImage| image.last == Some(last) && image.state.root.is_some();
@@ -255,7 +256,7 @@ impl ClusterState {
         let image = self.logged_image();
         if cached
             .as_ref()
-            .is_some_and(|it| it.meta.last_log_id == image.last)
+            .is_some_and(|cached| cached.meta.last_log_id == image.last)
         {
             return Ok(cached.clone());
         }
@@ -287,7 +288,9 @@ impl ClusterState {
 
     /// Downloads an image. A snapshot is skipped unless it is ahead of this node's view.
     async fn fetch_image(&self, node: u64, kind: ImageKind) -> Option<StateImage> {
-        let (client, mut bytes, mut id) = (self.client(node), Vec::new(), None);
+        let client = self.client(node);
+        let mut bytes = Vec::new();
+        let mut id = None;
         loop {
             let request = RaftRequest::Image(kind, bytes.len());
             let RaftResponse::Image(chunk) = client.call(&request, CHUNK_TIMEOUT).await.ok()?
@@ -319,10 +322,12 @@ pub(crate) async fn follow_peers(cluster_state: Weak<ClusterState>) {
         let nodes = cluster_state.survey().await;
         let newest = nodes
             .iter()
-            .max_by_key(|(_, it)| (it.last, it.is_leader(), it.can_vote));
+            .max_by_key(|(_, status)| (status.last, status.is_leader(), status.can_vote));
         if let Some(((&node, status), detached)) = newest.zip(cluster_state.detached.as_ref()) {
-            let leaders = nodes.iter().filter(|(_, it)| it.is_leader());
-            *detached.leader.lock() = leaders.max_by_key(|(_, it)| it.last).map(|(id, _)| *id);
+            let leaders = nodes.iter().filter(|(_, status)| status.is_leader());
+            *detached.leader.lock() = leaders
+                .max_by_key(|(_, status)| status.last)
+                .map(|(id, _)| *id);
             detached.voters.lock().clone_from(&status.voters);
             if !is_current
                 && classify(&nodes, cluster_state.member) == Quorum::Write

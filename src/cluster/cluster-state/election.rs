@@ -59,7 +59,9 @@ fn election_timeout(latency: Duration, elections: u32, random: u8) -> Duration {
 /// A failed pre-vote disturbs no node, so only real elections cause backoff.
 pub(crate) async fn election_loop(cluster_state: Weak<ClusterState>) {
     let draw = || getrandom::u32().unwrap_or(0).to_le_bytes()[0];
-    let (mut random, mut known_term, mut known_leader) = (draw(), None, None);
+    let mut random = draw();
+    let mut known_term = None;
+    let mut known_leader = None;
     while let Some(cluster_state) = cluster_state.upgrade() {
         let (term, role, has_leader) = cluster_state.with_metrics(|metrics| {
             (

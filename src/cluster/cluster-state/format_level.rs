@@ -219,11 +219,14 @@ impl ClusterState {
             let (_, members) = self.machine.last_applied();
             let mut lacking: BTreeSet<u64> = members.nodes().map(|(node, _)| node.node()).collect();
             lacking.extend(self.nodes.keys());
-            let supports = |node: &u64| match *node == self.node {
-                true => level <= SUPPORTED_LEVEL,
-                false => peer_levels
-                    .get(node)
-                    .is_some_and(|it| it.contains(&level.0)),
+            let supports = |node: &u64| {
+                if *node == self.node {
+                    level <= SUPPORTED_LEVEL
+                } else {
+                    peer_levels
+                        .get(node)
+                        .is_some_and(|levels| levels.contains(&level.0))
+                }
             };
             lacking.retain(|node| !supports(node) && !self.removed_nodes.contains(node));
             if !lacking.is_empty() {

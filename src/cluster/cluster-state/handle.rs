@@ -209,7 +209,8 @@ impl ClusterState {
 
     async fn open_inner(config: ClusterStateConfig) -> Result<Arc<Self>, Error> {
         let cipher = StateCipher::new(&config.secret);
-        let (drives, fallback) = (config.drives.clone(), config.peer_fallback());
+        let drives = config.drives.clone();
+        let fallback = config.peer_fallback();
         let recorded = config.recorded_position().sequence;
         let mut copies =
             MirrorScan::read(drives, &config.added_drives, cipher, fallback, recorded).await?;
@@ -239,7 +240,8 @@ impl ClusterState {
             || config.was_bootstrapped
             || config.has_removed_drives
             || config.recorded_position().applied_index > 0;
-        let (len, position) = (decoded_len(&mirror, &records), mirror.position.clone());
+        let len = decoded_len(&mirror, &records);
+        let position = mirror.position.clone();
         let (log, machine) = offload(len, move || open(mirror, &records)).await?;
         let mut tasks = JoinSet::new();
         if let Some(store) = config.position_store.clone() {
@@ -295,7 +297,8 @@ impl ClusterState {
         for peer in self.nodes.keys().filter(|node| **node != self.node) {
             tasks.spawn(probe_loop(Arc::downgrade(self), *peer));
         }
-        let (machine, raft) = (self.machine.clone(), self.raft.clone());
+        let machine = self.machine.clone();
+        let raft = self.raft.clone();
         tasks.spawn(machine.compact(raft, snapshot_every));
         if !self.is_single_node() && self.is_detached() {
             tasks.spawn(follow_peers(Arc::downgrade(self)));
@@ -309,7 +312,8 @@ impl ClusterState {
     /// Waits for a fatal error, such as a failed log write, and returns its cause. The node must
     /// then exit. Never returns after [`ClusterState::close`].
     pub fn wait_stopped(&self) -> BoxFuture<'static, String> {
-        let (mut metrics, machine) = (self.raft.metrics(), self.machine.clone());
+        let mut metrics = self.raft.metrics();
+        let machine = self.machine.clone();
         Box::pin(async move {
             while metrics.borrow_watched().running_state.is_ok() && metrics.changed().await.is_ok()
             {
@@ -417,7 +421,8 @@ impl ClusterState {
         Box::pin(async move {
             let result = self.propose_inner(command).await;
             if let Err(ProposeError::Rejected(CommandError::Limit(exceeded))) = &result {
-                let (limit, max) = (exceeded.limit.name(), exceeded.max);
+                let limit = exceeded.limit.name();
+                let max = exceeded.max;
                 tracing::warn!(principal = ?principal, limit, max, "cluster state limit reached");
             }
             result
@@ -631,7 +636,7 @@ impl ClusterState {
         let nodes = self
             .nodes
             .iter()
-            .map(|(node, it)| (*node, it.address.clone()));
+            .map(|(node, member)| (*node, member.address.clone()));
         let is_active_peer = |node| {
             node != self.node && !self.removed_nodes.contains(&node) && self.is_in_active_pool(node)
         };
@@ -681,10 +686,8 @@ impl ClusterState {
             let sync = async {
                 let mut completed = self.barriers_completed.lock().await;
                 if *completed < ticket {
-                    let (requested, now) = (
-                        self.barriers_requested.load(Ordering::SeqCst),
-                        Instant::now(),
-                    );
+                    let requested = self.barriers_requested.load(Ordering::SeqCst);
+                    let now = Instant::now();
                     self.wait_applied(self.read_index_with_retry().await).await;
                     *completed = requested;
                     *self.last_synced_at.lock() = now;
@@ -748,9 +751,10 @@ impl ClusterState {
     /// Returns the time since the view was last known to be current. It grows while this node is
     /// partitioned from the quorum.
     pub fn staleness(&self) -> Duration {
-        match self.is_single_node() {
-            true => Duration::ZERO,
-            false => self.last_synced_at.lock().elapsed(),
+        if self.is_single_node() {
+            Duration::ZERO
+        } else {
+            self.last_synced_at.lock().elapsed()
         }
     }
 

@@ -214,7 +214,8 @@ impl<T: IndexedRecord> IndexedMap<T> {
 
     /// Updates indexes and totals after `new` has replaced `old`.
     fn account(&mut self, name: &str, old: Option<&T>, new: Option<&T>) {
-        let [old_keys, new_keys] = [old, new].map(|it| it.map(T::index_keys).unwrap_or_default());
+        let [old_keys, new_keys] =
+            [old, new].map(|value| value.map(T::index_keys).unwrap_or_default());
         for key in old_keys.difference(&new_keys) {
             self.index.remove_cow(&(key.clone(), name.to_owned()));
         }
@@ -338,7 +339,8 @@ mod tests {
 
         #[test]
         fn matches_btree_map_and_clones_are_isolated(steps in prop::collection::vec((0..400_u16, 0..200_u8), 0..900)) {
-            let (mut map, mut model) = (IndexedMap::<u8>::default(), BTreeMap::new());
+            let mut map = IndexedMap::<u8>::default();
+            let mut model = BTreeMap::new();
             let mut copies = Vec::new();
             for (name, step) in steps.into_iter().map(|(name, step)| (name.to_string(), step)) {
                 match step {

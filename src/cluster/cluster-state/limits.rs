@@ -140,7 +140,8 @@ pub struct LimitExceeded {
 
 impl fmt::Display for LimitExceeded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (max, setting) = (self.max, self.limit.name());
+        let max = self.max;
+        let setting = self.limit.name();
         let cause = match self.limit {
             Limit::StateSize | Limit::TenantStateSize => {
                 let scope = match self.limit {
@@ -179,7 +180,10 @@ pub enum Principal {
 impl State {
     /// Returns the size that [`Limits::state_bytes`] applies to.
     pub fn size(&self) -> u64 {
-        self.usage_by_kind().iter().map(|(_, it)| it.bytes).sum()
+        self.usage_by_kind()
+            .iter()
+            .map(|(_, usage)| usage.bytes)
+            .sum()
     }
 
     /// Returns the number and size of the records of each kind that counts toward the limits.
@@ -205,10 +209,10 @@ impl State {
         let buckets = self.buckets.usage_by_principal();
         let highest = match limit {
             Limit::StateSize | Limit::TenantStateSize => Some(self.size()),
-            Limit::UserAccessKeys => keys.map(|(_, it)| it.count).max(),
-            Limit::UserAccessKeySize => keys.map(|(_, it)| it.bytes).max(),
-            Limit::UserBuckets => buckets.map(|(_, it)| it.count).max(),
-            Limit::UserBucketSize => buckets.map(|(_, it)| it.bytes).max(),
+            Limit::UserAccessKeys => keys.map(|(_, usage)| usage.count).max(),
+            Limit::UserAccessKeySize => keys.map(|(_, usage)| usage.bytes).max(),
+            Limit::UserBuckets => buckets.map(|(_, usage)| usage.count).max(),
+            Limit::UserBucketSize => buckets.map(|(_, usage)| usage.bytes).max(),
         };
         highest.unwrap_or(0)
     }
@@ -222,7 +226,8 @@ impl State {
         limits: &Limits,
     ) -> Result<(), CommandError> {
         let size_before = self.size();
-        let (buckets, identities) = (self.buckets.clone(), self.identities.clone());
+        let buckets = self.buckets.clone();
+        let identities = self.identities.clone();
         self.apply(index, command)?;
         let command = command.innermost();
         // The versioning states differ in length by a few bytes, and `null` can count for more than
@@ -239,11 +244,13 @@ impl State {
         if is_exempt || self.size() <= size_before {
             return Ok(());
         }
-        let (mut uses, mut is_small_tenant) = (Vec::new(), false);
+        let mut uses = Vec::new();
+        let mut is_small_tenant = false;
         if let Principal::Tenant(tenant) = principal {
             if let Some(name) = command.configured_bucket() {
                 self.charge_bucket(name, tenant);
-                let (before, after) = (buckets.usage_of(tenant), self.buckets.usage_of(tenant));
+                let before = buckets.usage_of(tenant);
+                let after = self.buckets.usage_of(tenant);
                 uses.extend(
                     (after.count > before.count).then_some((Limit::UserBuckets, after.count)),
                 );
@@ -270,7 +277,8 @@ impl State {
                 max = limits.get_with_headroom(limit);
             }
             if used > max {
-                (self.buckets, self.identities) = (buckets, identities);
+                self.buckets = buckets;
+                self.identities = identities;
                 return Err(CommandError::Limit(LimitExceeded { limit, max }));
             }
         }

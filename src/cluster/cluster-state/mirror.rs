@@ -196,7 +196,7 @@ fn find_outdated(lineages: &[Option<Vec<u8>>]) -> Vec<bool> {
             lineages
                 .iter()
                 .flatten()
-                .filter(|it| *it != lineage)
+                .filter(|other| *other != lineage)
                 .count()
         };
         possible.retain(|lineage| 2 * conflicting(lineage) < lineages.len());
@@ -221,7 +221,8 @@ impl DriveCopies {
             return Err(Error::TooFewDrives);
         }
         let mut newest = NewestRecords::new();
-        let (mut seen, mut decrypted) = (0, 0);
+        let mut seen = 0;
+        let mut decrypted = 0;
         let lineage = |scan: &Result<Vec<RawRecord>, _>| read_lineage(scan.as_ref().ok()?, cipher);
         let lineages: Vec<_> = scans.iter().map(lineage).collect();
         let outdated = find_outdated(&lineages);
@@ -374,7 +375,8 @@ impl MirrorScan {
             match ChunkSet::load(&drives, &cipher, &copies.newest).await {
                 Err(error @ Error::MissingRecord(_)) if fallback == PeerFallback::Available => {
                     tracing::error!(%error, "cluster state snapshot is damaged; fetching it from other nodes");
-                    (is_intact, must_discard) = (false, true);
+                    is_intact = false;
+                    must_discard = true;
                 }
                 loaded => chunks = loaded?,
             }
@@ -395,21 +397,25 @@ impl MirrorScan {
     /// Discards a copy that is on one of two drives, if no position proves it to be the newer one.
     pub(crate) fn discard_if_unproven(&mut self) {
         if self.recorded == 0 && self.exclusions.relies_on_position() {
-            (self.is_intact, self.must_discard, self.chunks) = (false, true, None);
+            self.is_intact = false;
+            self.must_discard = true;
+            self.chunks = None;
         }
     }
 
     /// Returns the records that [`open`](Self::open) will discard.
     pub(crate) fn records_to_discard(&self) -> Records {
-        match self.must_discard {
-            true => raft_records(&self.copies.newest),
-            false => Records::new(),
+        if self.must_discard {
+            raft_records(&self.copies.newest)
+        } else {
+            Records::new()
         }
     }
 
     /// Opens the mirror, and repairs stale or corrupt copies.
     pub(crate) async fn open(self) -> Result<(Mirror, Records), Error> {
-        let (mut drives, mut copies) = (self.drives, self.copies);
+        let mut drives = self.drives;
+        let mut copies = self.copies;
         let sequence = copies.sequence().max(self.recorded) + SEQUENCE_GAP;
         // Keep the lineage of an intact copy even if it is discarded. The drives of a removed pool
         // may be configured again and form a majority, which would outvote a new lineage.
@@ -423,7 +429,8 @@ impl MirrorScan {
             );
             copies.discard(&drives, &self.cipher).await?;
         }
-        let (chunks, mut exclusions) = (self.chunks, self.exclusions);
+        let chunks = self.chunks;
+        let mut exclusions = self.exclusions;
         exclusions.needs_space = chunks.is_some();
         copies.scans.extend(scan_all(&self.added, PREFIX).await);
         drives.extend(self.added);
@@ -488,7 +495,8 @@ impl Mirror {
         if scans.iter().filter(|scan| scan.is_ok()).count() <= drives.len() / 2 {
             return Err(Error::TooFewDrives);
         }
-        let (outdated, newest) = (Vec::new(), BTreeMap::new());
+        let outdated = Vec::new();
+        let newest = BTreeMap::new();
         let mut copies = DriveCopies {
             scans,
             outdated,
@@ -532,7 +540,8 @@ impl Mirror {
         history: Option<RecordChange>,
         is_target: &DriveFilter<'_>,
     ) -> Result<(), Error> {
-        let (name, content) = (LINEAGE_RECORD.to_owned(), Some(self.lineage.clone()));
+        let name = LINEAGE_RECORD.to_owned();
+        let content = Some(self.lineage.clone());
         let lineage_record = RecordChange { name, content };
         if !self.is_sequence_reserved {
             self.write_once(&[&lineage_record], &|_| true).await?;
@@ -568,9 +577,10 @@ impl Mirror {
         let grouping = self.exclusions.grouping;
         let replies = self.drives.iter().map(|drive| {
             let group = grouping.group_of(drive);
-            let reply = match is_target(drive.as_ref()) {
-                true => drive.meta_write(writes.clone()),
-                false => Box::pin(std::future::ready(Err(drive::Error::Missing))),
+            let reply = if is_target(drive.as_ref()) {
+                drive.meta_write(writes.clone())
+            } else {
+                Box::pin(std::future::ready(Err(drive::Error::Missing)))
             };
             async move { (group, reply.await) }
         });
@@ -657,14 +667,16 @@ mod tests {
                 .iter()
                 .map(|drive| Arc::clone(drive) as _)
                 .collect();
-            let (none, cipher) = (BTreeSet::new(), cipher.clone());
+            let none = BTreeSet::new();
+            let cipher = cipher.clone();
             let scan = MirrorScan::read(drives, &none, cipher, fallback, 0)
                 .await
                 .unwrap();
             scan.open().await.unwrap()
         };
         let vote = |content: &str| {
-            let (name, content) = ("vote".to_owned(), Some(content.into()));
+            let name = "vote".to_owned();
+            let content = Some(content.into());
             vec![RecordChange { name, content }]
         };
         let (mut mirror, _) = open(PeerFallback::Available).await;
@@ -712,7 +724,8 @@ mod tests {
             open(&memory_drives).await.0.write(&old).await.unwrap();
         }
         memory_drives[2].inject_fault(Fault::Offline);
-        (memory_drives[0], memory_drives[1]) = (MemoryDrive::at(1, 0), MemoryDrive::at(1, 1));
+        memory_drives[0] = MemoryDrive::at(1, 0);
+        memory_drives[1] = MemoryDrive::at(1, 1);
         let new = [change("vote", "new")];
         open(&memory_drives).await.0.write(&new).await.unwrap();
         memory_drives[2].clear_fault(Fault::Offline);
@@ -738,12 +751,13 @@ mod tests {
         ] {
             let drives = memory_drives[..count]
                 .iter()
-                .map(|it| Arc::new(it.clone()) as _);
+                .map(|drive| Arc::new(drive.clone()) as _);
             let none = BTreeSet::new();
             let scan = MirrorScan::read(drives.collect(), &none, cipher.clone(), fallback, 0).await;
             let (mut mirror, records) = scan.unwrap().open().await.unwrap();
             seen.push(records.get("vote").cloned());
-            let (name, content) = ("vote".to_owned(), Some(count.to_string().into()));
+            let name = "vote".to_owned();
+            let content = Some(count.to_string().into());
             mirror
                 .write(&[RecordChange { name, content }])
                 .await

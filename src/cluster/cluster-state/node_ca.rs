@@ -110,7 +110,10 @@ impl NodeCa {
     /// Whether this is newer than `other` and was made by a holder of `other`'s seed. A holder of
     /// only retired seeds cannot forge a successor.
     pub fn is_successor_of(&self, other: &Self) -> bool {
-        self.version > other.version && other.issuer().is_none_or(|it| self.seeds.contains(it))
+        self.version > other.version
+            && other
+                .issuer()
+                .is_none_or(|issuer| self.seeds.contains(issuer))
     }
 
     /// Applies [`Command::SetNodeCa`](crate::Command::SetNodeCa).
@@ -152,8 +155,9 @@ mod tests {
     #[test]
     fn adjacent_phases_trust_each_other_and_completion_retires_the_old_ca() {
         let history = history(70, 0);
-        let trusts =
-            |one: &NodeCa, other: &NodeCa| one.trusted_seeds().any(|it| it == other.issuer());
+        let trusts = |verifier: &NodeCa, other: &NodeCa| {
+            verifier.trusted_seeds().any(|seed| seed == other.issuer())
+        };
         for (at, pair) in history.windows(2).enumerate() {
             assert!(trusts(&pair[0], &pair[1]) && trusts(&pair[1], &pair[0]));
             assert!(pair[1].is_successor_of(&pair[0]));
@@ -166,7 +170,8 @@ mod tests {
 
     #[test]
     fn concurrent_and_outdated_changes_are_refused() {
-        let (accepted, competing) = (history(1, 0), history(1, 100));
+        let accepted = history(1, 0);
+        let competing = history(1, 100);
         let mut ca = NodeCa::default();
         ca.advance_to(&accepted[1]).unwrap();
         assert_eq!(ca.start_rotation(KeyMaterial([9; 32])), None);
@@ -177,7 +182,8 @@ mod tests {
 
     #[test]
     fn a_successor_must_contain_the_current_seed() {
-        let (accepted, forged) = (history(3, 0), history(3, 100));
+        let accepted = history(3, 0);
+        let forged = history(3, 100);
         assert!(accepted[9].is_successor_of(&accepted[3]));
         assert!(!forged[9].is_successor_of(&accepted[3]));
         assert!(!accepted[3].is_successor_of(&accepted[9]));

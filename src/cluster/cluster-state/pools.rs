@@ -68,13 +68,13 @@ impl RelocationStats {
 impl Pools {
     /// Counts the slots that a pool owns.
     pub fn slots_in(&self, pool: u16) -> usize {
-        match self.slot_owners.is_empty() && pool == 0 {
-            true => usize::from(Slot::COUNT),
-            false => self
-                .slot_owners
+        if self.slot_owners.is_empty() && pool == 0 {
+            usize::from(Slot::COUNT)
+        } else {
+            self.slot_owners
                 .iter()
                 .filter(|owner| **owner == pool)
-                .count(),
+                .count()
         }
     }
 
@@ -97,9 +97,10 @@ impl Pools {
     ) -> Result<(), CommandError> {
         let is_abandoned =
             |positioned: &PositionedDrive| self.abandoned_drives.contains(&positioned.drive);
-        match drives.iter().any(is_abandoned) {
-            true => Err(CommandError::PoolAbandoned),
-            false => Ok(()),
+        if drives.iter().any(is_abandoned) {
+            Err(CommandError::PoolAbandoned)
+        } else {
+            Ok(())
         }
     }
 
@@ -130,7 +131,8 @@ impl Pools {
             return Err(CommandError::PoolAbandoned);
         }
         if self.drained.contains(&pool) != drain {
-            let (slots, moved) = (self.slots_leaving(pool) as u64, RelocationStats::default());
+            let slots = self.slots_leaving(pool) as u64;
+            let moved = RelocationStats::default();
             self.transfers.insert(pool, Transfer { slots, moved });
         }
         if drain {
@@ -380,7 +382,9 @@ mod tests {
     #[test]
     fn an_abandoned_pool_loses_its_slots_and_returns_only_on_erased_drives() {
         let grow = |pool, drive: &str, used| {
-            let (set, index, drive) = (0, 0, drive.to_owned());
+            let set = 0;
+            let index = 0;
+            let drive = drive.to_owned();
             let drives = vec![PositionedDrive {
                 pool,
                 set,
@@ -405,7 +409,8 @@ mod tests {
         // Slots in, entering, leaving and bypassing pool 1.
         state.pools.slot_owners = vec![1, 1, 0, 2];
         state.pools.relocations = [(1, 0), (2, 1), (3, 0)].into();
-        let (pool, successors) = (1, vec![2]);
+        let pool = 1;
+        let successors = vec![2];
         let abandon = Command::Pools(PoolChange::Abandon { pool, successors });
         state.apply(3, &abandon).unwrap();
         assert_eq!(state.pools.slot_owners[..4], [2, 0, 0, 2]);
@@ -413,7 +418,7 @@ mod tests {
         assert!(
             state.leases[..3]
                 .iter()
-                .all(|it| it.epoch() > state.leases[3].epoch())
+                .all(|lease| lease.epoch() > state.leases[3].epoch())
         );
         let cancelled = state.pools.drain(&[0, 1, 2].into(), 1, false);
         assert_eq!(cancelled, Err(CommandError::PoolAbandoned));
@@ -443,7 +448,8 @@ mod tests {
 
     #[test]
     fn last_active_pool_cannot_be_drained() {
-        let (mut pools, known) = (Pools::default(), BTreeSet::from([0, 1, 2]));
+        let mut pools = Pools::default();
+        let known = BTreeSet::from([0, 1, 2]);
         assert_eq!(pools.drain(&known, 3, true), Err(CommandError::NoOtherPool));
         assert_eq!(pools.drain(&known, 0, true), Ok(vec![]));
         assert!(std::mem::take(&mut pools.needs_rebalance));

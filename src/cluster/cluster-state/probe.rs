@@ -34,7 +34,8 @@ pub(crate) async fn probe_loop(cluster_state: Weak<ClusterState>, peer: u64) {
 impl ClusterState {
     async fn probe(&self, peer: u64) -> bool {
         let sent_at = Instant::now();
-        let (request, time_limit) = (RaftRequest::Probe(self.process), self.scaled(PROBE_TIMEOUT));
+        let request = RaftRequest::Probe(self.process);
+        let time_limit = self.scaled(PROBE_TIMEOUT);
         let Ok(RaftResponse::Probe(response)) = self.client(peer).call(&request, time_limit).await
         else {
             self.links.lock().record_failure(peer);
@@ -52,7 +53,8 @@ impl ClusterState {
     }
 
     pub(crate) fn evaluate_links(&self) {
-        let (voters, sync_time) = (self.voter_sets(), self.sync_time());
+        let voters = self.voter_sets();
+        let sync_time = self.sync_time();
         self.links.lock().evaluate(self.node, &voters, sync_time);
     }
 

@@ -62,7 +62,8 @@ impl ClusterState {
             self.delay_proxy(was_used || self.machine.lacks_drives())
                 .await;
             loop {
-                let (generation, after) = (self.view().generation, *self.watch_applied().borrow());
+                let generation = self.view().generation;
+                let after = *self.watch_applied().borrow();
                 if let Some(RaftResponse::FetchCommitted(entries)) =
                     self.call_proxy(&RaftRequest::FetchCommitted(after)).await
                 {

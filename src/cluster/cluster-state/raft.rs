@@ -321,7 +321,8 @@ impl LogStore {
     /// `marker` is written first, and invalidates the entries that a crash leaves behind.
     async fn remove(&self, indexes: RangeInclusive<u64>, marker: RecordChange) -> io::Result<()> {
         self.flush().await?;
-        let (first, last) = (entry_name(*indexes.start()), entry_name(*indexes.end()));
+        let first = entry_name(*indexes.start());
+        let last = entry_name(*indexes.end());
         let names = self.mirror.lock().await.names_in(&*first..=&*last);
         let remove = |name| RecordChange {
             name,
@@ -478,7 +479,11 @@ pub(crate) struct StateMachine {
 }
 
 fn read_snapshot(mirror: &Mirror, records: &Records) -> Result<Option<EncodedSnapshot>, Error> {
-    let inline = || records.get(SNAPSHOT).map(|it| Bytes::copy_from_slice(it));
+    let inline = || {
+        records
+            .get(SNAPSHOT)
+            .map(|record| Bytes::copy_from_slice(record))
+    };
     let record = mirror.chunked_snapshot().or_else(inline);
     record.map(EncodedSnapshot::read).transpose()
 }
@@ -487,7 +492,8 @@ impl StateMachine {
     fn new(mirror: Mirror, records: &Records) -> Result<Self, Error> {
         let missing = |_| Error::MissingRecord("its snapshot");
         let stored = read_snapshot(&mirror, records).map_err(missing)?;
-        let (mut image, mut schedule) = (StateImage::default(), Schedule::default());
+        let mut image = StateImage::default();
+        let mut schedule = Schedule::default();
         if let Some(stored) = &stored {
             image = decode(&stored.image).map_err(missing)?;
             schedule.stats.bytes = json_len(&stored.image);
@@ -617,7 +623,8 @@ impl StateMachine {
         for entry in entries {
             results.push(apply_checked(&mut image, entry));
             let len = entry_len(entry);
-            self.schedule.send_modify(|it| it.record_entry(len));
+            self.schedule
+                .send_modify(|schedule| schedule.record_entry(len));
         }
         let published = self.view.position();
         self.view.update_from_local(&image);
@@ -755,7 +762,8 @@ impl Installation {
 /// Estimates how many bytes of JSON [`open`] decodes.
 pub(crate) fn decoded_len(mirror: &Mirror, records: &Records) -> usize {
     let stored = read_snapshot(mirror, records).unwrap_or_default();
-    records.values().map(Vec::len).sum::<usize>() + stored.map_or(0, |it| json_len(&it.image))
+    records.values().map(Vec::len).sum::<usize>()
+        + stored.map_or(0, |stored| json_len(&stored.image))
 }
 
 /// Opens log and state machine on the same records.

@@ -84,7 +84,8 @@ pub fn query_raft_status(
     Box::pin(async move {
         let transport: Arc<dyn RaftTransport> = Arc::new(GenerationTransport::new(transport, || 0));
         let requests = nodes.iter().map(|node| {
-            let (transport, to) = (Arc::clone(&transport), *node);
+            let transport = Arc::clone(&transport);
+            let to = *node;
             async move {
                 let reply = RaftClient { transport, to }
                     .call(&RaftRequest::Status, time_limit)
@@ -341,7 +342,8 @@ impl State {
             // Drives may have been replaced since the backup. Each drive records for itself whether
             // it counts toward quorum.
             assignment.drive.clear();
-            (assignment.in_quorum, assignment.accept_stale) = (true, false);
+            assignment.in_quorum = true;
+            assignment.accept_stale = false;
         }
         self
     }
@@ -402,7 +404,8 @@ mod tests {
             ..State::default()
         };
         for (name, index) in buckets {
-            let (name, created_ms) = ((*name).to_owned(), 1);
+            let name = (*name).to_owned();
+            let created_ms = 1;
             let create = Command::CreateBucket {
                 name,
                 id: *index,
@@ -426,11 +429,11 @@ mod tests {
         let mut backup = state(&[("same", 2)], "drive");
         let mut known = backup.clone();
         backup
-            .update_bucket("same", |it| it.quota = Some(9))
+            .update_bucket("same", |bucket| bucket.quota = Some(9))
             .unwrap();
         let enabled = Versioning::Enabled;
         known
-            .update_bucket("same", |it| it.versioning = enabled)
+            .update_bucket("same", |bucket| bucket.versioning = enabled)
             .unwrap();
         let bucket = &backup.merge_for_restore(&known).buckets["same"];
         assert_eq!((bucket.quota, bucket.versioning), (Some(9), enabled));
@@ -458,8 +461,8 @@ mod tests {
             .unwrap();
         let exclusions = s3_types::VersioningExclusions::default();
         known
-            .update_bucket("same", |it| {
-                it.versioning_exclusions = Some(exclusions.into())
+            .update_bucket("same", |bucket| {
+                bucket.versioning_exclusions = Some(exclusions.into())
             })
             .unwrap();
         let restored = backup.clone().merge_for_restore(&known);
@@ -496,7 +499,8 @@ mod tests {
     #[test]
     fn restore_does_not_bring_back_removed_lifecycle_rules() {
         let known = state(&[("same", 2)], "drive");
-        let (mut backup, rules) = (known.clone(), vec![lifecycle::Rule::default()]);
+        let mut backup = known.clone();
+        let rules = vec![lifecycle::Rule::default()];
         backup
             .update_bucket("same", |bucket| bucket.lifecycle = Some(rules.into()))
             .unwrap();

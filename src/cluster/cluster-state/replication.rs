@@ -352,7 +352,9 @@ impl RemoteTarget {
     }
 
     fn advance_scan(&mut self, next: &Scan) {
-        let current = self.running_scan().filter(|it| it.number == next.number);
+        let current = self
+            .running_scan()
+            .filter(|scan| scan.number == next.number);
         let Some(repeats) = current.map(|scan| scan.repeats) else {
             return;
         };
@@ -406,28 +408,30 @@ impl Replication {
                 id,
                 before_ms,
                 now_ms,
-            } => update(target, &|it| it.start_resync(id, *before_ms, *now_ms)),
+            } => update(target, &|remote| {
+                remote.start_resync(id, *before_ms, *now_ms)
+            }),
             ReplicationChange::RequestScan { target, now_ms } => {
-                update(target, &|it| it.request_scan(*now_ms));
+                update(target, &|remote| remote.request_scan(*now_ms));
             }
             ReplicationChange::AdvanceScan { target, scan } => {
-                update(target, &|it| it.advance_scan(scan));
+                update(target, &|remote| remote.advance_scan(scan));
             }
             ReplicationChange::SetRules { rules, now_ms } => self.set_rules(rules, *now_ms),
             ReplicationChange::StartRoutineScan { target, now_ms } => {
-                update(target, &|it| it.start_routine_scan(*now_ms))
+                update(target, &|remote| remote.start_routine_scan(*now_ms))
             }
             ReplicationChange::Identify {
                 target,
                 identity,
                 now_ms,
-            } => update(target, &|it| it.identify(identity, *now_ms)),
-            ReplicationChange::RecordMissedVersion(target) => update(target, &|it| {
-                it.missed.versions = it.missed.versions.max(1);
-                it.missed.after_scan = it.scan_number();
+            } => update(target, &|remote| remote.identify(identity, *now_ms)),
+            ReplicationChange::RecordMissedVersion(target) => update(target, &|remote| {
+                remote.missed.versions = remote.missed.versions.max(1);
+                remote.missed.after_scan = remote.scan_number();
             }),
             ReplicationChange::RecordMissedDeletion(target) => {
-                update(target, &|it| it.missed.deletions = true)
+                update(target, &|remote| remote.missed.deletions = true)
             }
             ReplicationChange::Clear => {
                 self.rules.clear();
@@ -463,7 +467,7 @@ impl Replication {
     }
 
     pub(crate) fn check_consistent(&self, is_versioned: bool) -> Result<(), CommandError> {
-        let has_target = |it: &ActiveRule| self.target_by_arn(&it.rule.target).is_some();
+        let has_target = |active: &ActiveRule| self.target_by_arn(&active.rule.target).is_some();
         if !self.rules.is_empty() && !is_versioned {
             Err(CommandError::ReplicationNeedsVersioning)
         } else if !self.rules.iter().all(has_target) {
@@ -480,7 +484,7 @@ fn enabled_rules<'a>(
     rules: &'a [ActiveRule],
     arn: &'a str,
 ) -> impl Iterator<Item = &'a ActiveRule> {
-    let applies = move |it: &&ActiveRule| it.rule.enabled && it.rule.target == arn;
+    let applies = move |active: &&ActiveRule| active.rule.enabled && active.rule.target == arn;
     rules.iter().filter(applies)
 }
 

@@ -216,7 +216,8 @@ impl ClusterState {
         if self.is_installing.swap(true, Ordering::SeqCst) {
             return Err(Error::Rejected(INSTALLING));
         }
-        let (raft, is_installing) = (self.raft.clone(), Arc::clone(&self.is_installing));
+        let raft = self.raft.clone();
+        let is_installing = Arc::clone(&self.is_installing);
         // A task, so that the flag is cleared even if the request is cancelled.
         let install = tokio::spawn(async move {
             let installed = raft
@@ -231,7 +232,7 @@ impl ClusterState {
     pub(crate) fn status(&self) -> PeerRaftStatus {
         if let Some(detached) = &self.detached {
             let image = detached.image.as_ref();
-            let voters = image.map(|it| it.membership.membership().get_joint_config());
+            let voters = image.map(|image| image.membership.membership().get_joint_config());
             return PeerRaftStatus {
                 member: self.member,
                 // The offline drives may hold a log, so the peers must not start a new one.

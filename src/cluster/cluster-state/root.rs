@@ -116,13 +116,13 @@ impl State {
         if !decides_alone && 2 * electorate.iter().filter(agrees).count() <= electorate.len() {
             return Ok(());
         }
-        let next = match self.is_root_revoked(credential) {
-            true => self
-                .root_votes
+        let next = if self.is_root_revoked(credential) {
+            self.root_votes
                 .displaced
                 .clone()
-                .or_else(|| self.root.clone()),
-            false => Some(credential.clone()),
+                .or_else(|| self.root.clone())
+        } else {
+            Some(credential.clone())
         };
         if next
             .as_ref()

@@ -153,7 +153,8 @@ impl Share {
 
 /// Multiplication in GF(2^8) modulo x^8+x^4+x^3+x^2+1, without branches on secret bits.
 fn multiply(a: u8, b: u8) -> u8 {
-    let (mut a, mut product) = (a, 0);
+    let mut a = a;
+    let mut product = 0;
     for bit in 0..8 {
         product ^= a & 0u8.wrapping_sub((b >> bit) & 1);
         a = (a << 1) ^ (0x1d & 0u8.wrapping_sub(a >> 7));

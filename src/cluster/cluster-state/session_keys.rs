@@ -126,7 +126,8 @@ mod tests {
 
     #[test]
     fn adds_one_key_per_day_and_evicts_after_a_year() {
-        let (mut keys, key) = (SessionKeys::default(), SessionKey::new([1; 32]));
+        let mut keys = SessionKeys::default();
+        let key = SessionKey::new([1; 32]);
         for day in 0..=367 {
             assert!(keys.may_be_unreplicated(day));
             keys.add(&key, day, day * DAY_MS).unwrap();

@@ -208,7 +208,9 @@ impl State {
 
     fn update_standby_targets(&mut self, update: impl Fn(RemoteTarget) -> Option<RemoteTarget>) {
         self.buckets.update_all(|bucket| {
-            bucket.update_replication(|it| it.standby = it.standby.take().and_then(&update));
+            bucket.update_replication(|replication| {
+                replication.standby = replication.standby.take().and_then(&update)
+            });
         });
     }
 
@@ -220,7 +222,7 @@ impl State {
     ) -> Result<(), CommandError> {
         let name = &prepared.name;
         let site = self.sites.standby.as_mut();
-        let site = site.filter(|it| it.id == standby && !it.deleted_buckets.contains(name));
+        let site = site.filter(|site| site.id == standby && !site.deleted_buckets.contains(name));
         let site = site.ok_or(CommandError::Conflict)?;
         match self.buckets.get(name) {
             Some(bucket) if bucket.standby_target().is_some() => return Ok(()),
@@ -237,7 +239,7 @@ impl State {
         target.since_ms = site.since_ms;
         target.missed.deletions = prepared.has_versions && !site.was_equal;
         self.update_bucket(name, |bucket| {
-            bucket.update_replication(|it| it.standby = Some(target));
+            bucket.update_replication(|replication| replication.standby = Some(target));
         })
     }
 }

@@ -211,7 +211,7 @@ impl State {
             | Command::SetBucketEncryption { name, .. }
             | Command::SetBucketQuota { name, .. }
             | Command::SetBucketSetting { name, .. } => {
-                self.update_bucket(name, |it| it.configure(command))?
+                self.update_bucket(name, |bucket| bucket.configure(command))?
             }
             Command::ForBucket { name, id, command } => self.apply_to(name, *id, index, command)?,
             Command::Identity { change, now_ms } => {
@@ -354,7 +354,8 @@ impl State {
                     .finish_relocations(finished.map(|(slot, _)| *slot));
             }
             PoolChange::Rebalance => {
-                (self.pools.needs_rebalance, self.pools.stopped) = (true, false);
+                self.pools.needs_rebalance = true;
+                self.pools.stopped = false;
                 self.pools.requested = self.pool_numbers();
             }
             PoolChange::Abandon { pool, successors } => {
@@ -491,7 +492,8 @@ impl State {
             })
             .ok_or(CommandError::PositionConflict)?;
         assignment.drive.clone_from(&positioned.drive);
-        (assignment.in_quorum, assignment.accept_stale) = (true, false);
+        assignment.in_quorum = true;
+        assignment.accept_stale = false;
         Ok(())
     }
 }

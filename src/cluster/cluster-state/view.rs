@@ -30,7 +30,8 @@ pub(crate) struct StateImage {
 impl StateImage {
     /// Applies the next entry.
     pub(crate) fn apply(&mut self, entry: &Entry) -> ApplyResult {
-        let (index, outcome) = (entry.log_id.index, Outcome::Applied);
+        let index = entry.log_id.index;
+        let outcome = Outcome::Applied;
         self.last = Some(entry.log_id);
         match &entry.payload {
             EntryPayload::Blank => {}

@@ -45,15 +45,12 @@ const WARN_INTERVAL: Duration = Duration::from_secs(5);
 /// Waits until enough peers can supply the state. A node calls this before it discards its own
 /// records, because the state would be lost if all nodes did so at once.
 pub(crate) async fn wait_for_peer_quorum(config: &ClusterStateConfig) {
-    let reason = match config.has_removed_drives {
-        true => {
-            "a pool was removed from the drive list. If this applies to most nodes, add it back; \
+    let reason = if config.has_removed_drives {
+        "a pool was removed from the drive list. If this applies to most nodes, add it back; \
              remove a decommissioned pool one node at a time"
-        }
-        false => {
-            "too many local drives are new or outdated. If this applies to most nodes, run \
+    } else {
+        "too many local drives are new or outdated. If this applies to most nodes, run \
              `sarsen cluster-state recover` or `restore`"
-        }
     };
     let mut peers: Vec<u64> = config.nodes.keys().copied().collect();
     peers.retain(|node| *node != config.node);
@@ -373,7 +370,9 @@ fn rank_candidates<'a>(nodes: impl Iterator<Item = (&'a u64, &'a NodeConfig)>) -
 fn break_tie(mut candidates: Vec<u64>, nodes: &BTreeMap<u64, NodeConfig>) -> Vec<u64> {
     let pool_of = |node: &u64| nodes.get(node).and_then(|node| node.pools.first());
     let holds_half = |node: &u64| {
-        let peers = candidates.iter().filter(|it| pool_of(it) == pool_of(node));
+        let peers = candidates
+            .iter()
+            .filter(|peer| pool_of(peer) == pool_of(node));
         2 * peers.count() == candidates.len()
     };
     let dropped = candidates.iter().copied().filter(holds_half).max();
@@ -458,7 +457,8 @@ mod tests {
     fn votes_are_spread_over_pools_without_a_tie() {
         let voters = |pools: u16, size: u16| {
             let node = |index: u16| {
-                let (address, pools) = (format!("host{index}:9000"), [index / size].into());
+                let address = format!("host{index}:9000");
+                let pools = [index / size].into();
                 (u64::from(index) + 1, NodeConfig { address, pools })
             };
             let nodes: BTreeMap<u64, NodeConfig> = (0..pools * size).map(node).collect();

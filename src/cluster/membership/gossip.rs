@@ -159,7 +159,7 @@ impl Membership {
     /// Returns the format levels that each live node supports. An offline node is omitted, because
     /// it may return with another release.
     pub fn format_levels(&self) -> BTreeMap<u64, RangeInclusive<u8>> {
-        let levels = |it: Member| Some((it.node.as_u64(), it.status.format_levels?));
+        let levels = |member: Member| Some((member.node.as_u64(), member.status.format_levels?));
         self.live_members().filter_map(levels).collect()
     }
 
@@ -261,7 +261,10 @@ impl ViewUpdater {
             let heartbeats = self.read_node_states(gossip.node_states().values());
             drop(gossip);
             self.detector.tick(&heartbeats);
-            let mut peers = self.nodes.iter().filter(|it| **it != self.local_process.0);
+            let mut peers = self
+                .nodes
+                .iter()
+                .filter(|node| **node != self.local_process.0);
             let is_calm = peers.all(|node| self.detector.is_on_time(*node));
             self.is_calm.store(is_calm, Ordering::Relaxed);
             self.update_view();

@@ -127,7 +127,8 @@ impl NodeStatus {
 
     /// Decodes a status from pairs sorted by key. Invalid values are treated as absent.
     pub(crate) fn from_key_values<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
-        let (mut status, mut drives) = (Self::default(), Vec::new());
+        let mut status = Self::default();
+        let mut drives = Vec::new();
         for (key, value) in values {
             if key == NODE_KEY {
                 status = serde_json::from_str(value).unwrap_or_default();

@@ -120,9 +120,10 @@ impl Inbox {
         }
         // Dropping a message is harmless, because later rounds repeat its content.
         let _ = self.messages.try_send((node_address(from), decoded));
-        match sanitized.len() < message.len() {
-            true => Err("too many processes"),
-            false => Ok(()),
+        if sanitized.len() < message.len() {
+            Err("too many processes")
+        } else {
+            Ok(())
         }
     }
 }

@@ -64,10 +64,12 @@ impl GossipValidator {
         let (header, mut rest) = message.split_first_chunk::<HEADER_LEN>()?;
         let [.., kind] = *header;
         // SYN, SYN-ACK and ACK.
-        let (has_digest, has_delta) = (matches!(kind, 0 | 1), matches!(kind, 1 | 2));
-        let entries = match has_digest {
-            true => Some(parse_digest(&mut rest)?),
-            false => None,
+        let has_digest = matches!(kind, 0 | 1);
+        let has_delta = matches!(kind, 1 | 2);
+        let entries = if has_digest {
+            Some(parse_digest(&mut rest)?)
+        } else {
+            None
         };
         if has_delta {
             check_delta(&decompress_delta(rest)?)?;
@@ -83,7 +85,8 @@ impl GossipValidator {
     }
 
     fn admit(&self, entries: &mut Vec<DigestEntry<'_>>) {
-        let (now, mut known) = (Instant::now(), self.known.lock());
+        let now = Instant::now();
+        let mut known = self.known.lock();
         known.retain(|_, last_seen| now.duration_since(*last_seen) < DEAD_PROCESS_TTL);
         entries.retain(|entry| {
             if entry.process == self.local_process {
@@ -109,7 +112,8 @@ fn parse_digest<'a>(rest: &mut &'a [u8]) -> Option<Vec<DigestEntry<'a>>> {
     let count = u16::deserialize(rest).ok()?;
     let entry = |_| {
         let before = *rest;
-        let (process, heartbeat) = (parse_process(rest)?, parse_counter(rest)?);
+        let process = parse_process(rest)?;
+        let heartbeat = parse_counter(rest)?;
         // Skip two versions, which chitchat only uses to select its response.
         rest.split_off(..16)?;
         let bytes = before.get(..before.len() - rest.len())?;
@@ -159,11 +163,9 @@ fn check_delta(mut rest: &[u8]) -> Option<()> {
             // The next process, the version up to which its keys were deleted, and the version
             // after which the delta starts.
             0 => {
-                let (_, deleted, _) = (
-                    parse_process(rest)?,
-                    parse_counter(rest)?,
-                    parse_counter(rest)?,
-                );
+                parse_process(rest)?;
+                let deleted = parse_counter(rest)?;
+                parse_counter(rest)?;
                 last = 0;
                 (0, deleted > 0)
             }

@@ -8,8 +8,12 @@ use crate::state::{Goal, Participant, Phase, Rollout, RolloutState, Status};
 impl RolloutState {
     /// Returns the next state, or `None` if the rollout has to wait or is not in progress.
     pub fn advance(&self, observation: &Observation) -> Option<Self> {
-        let before = self.current.as_ref().filter(|it| it.is_in_progress())?;
-        let (mut next, mut rollout) = (self.successor(), before.clone());
+        let before = self
+            .current
+            .as_ref()
+            .filter(|rollout| rollout.is_in_progress())?;
+        let mut next = self.successor();
+        let mut rollout = before.clone();
         if rollout.status == Status::Staging {
             rollout.advance_staging(observation, next.revision);
         } else {
@@ -63,7 +67,7 @@ impl RolloutState {
     fn forget_versions_from(&mut self, first: &str) {
         let first = Version::parse(first).ok();
         self.previous_versions
-            .retain(|it| Version::parse(it).ok() < first);
+            .retain(|version| Version::parse(version).ok() < first);
     }
 }
 
@@ -73,7 +77,7 @@ impl Rollout {
         for (id, node) in self
             .nodes
             .iter_mut()
-            .filter(|(_, it)| it.phase == Phase::Staging)
+            .filter(|(_, node)| node.phase == Phase::Staging)
         {
             let report = observation.report(*id);
             match report.and_then(|report| Some((report, node.result(report)?))) {
@@ -103,7 +107,10 @@ impl Rollout {
     fn detect_reverted_nodes(&mut self, observation: &Observation) {
         for (id, report) in observation.reports() {
             if let Some(error) = self.version_error(report)
-                && let Some(node) = self.nodes.get_mut(&id).filter(|it| it.phase == Phase::Done)
+                && let Some(node) = self
+                    .nodes
+                    .get_mut(&id)
+                    .filter(|node| node.phase == Phase::Done)
             {
                 node.fail(error);
                 self.halt();
@@ -121,12 +128,15 @@ impl Rollout {
         }
         // A node that already runs the target is only verified, which interrupts nothing.
         let updated = observation.reports().find(|(id, report)| {
-            let is_waiting = self.nodes.get(id).is_some_and(|it| it.phase != Phase::Done);
+            let is_waiting = self
+                .nodes
+                .get(id)
+                .is_some_and(|node| node.phase != Phase::Done);
             is_waiting
                 && self
                     .goal
                     .target()
-                    .is_some_and(|it| it.version == report.version)
+                    .is_some_and(|target| target.version == report.version)
         });
         let updated = updated.map(|(id, _)| id);
         if updated.is_none() && self.blocker(observation).is_some() {
@@ -145,7 +155,8 @@ impl Rollout {
                 _ => Phase::Restarting,
             };
             node.enter(phase, revision);
-            (node.incarnation, node.drives) = (report.incarnation, report.local_drives);
+            node.incarnation = report.incarnation;
+            node.drives = report.local_drives;
         }
     }
 
@@ -183,7 +194,9 @@ impl Rollout {
         if node.phase == Phase::WaitingForImage && self.status != Status::Running {
             return Some(Ok(Phase::Staged));
         }
-        let report = observation.report(id).filter(|it| !it.is_stopping)?;
+        let report = observation
+            .report(id)
+            .filter(|report| !report.is_stopping)?;
         match (node.phase, self.version_error(report)) {
             (Phase::Restarting, _) if report.incarnation == node.incarnation => {
                 // Success without a restart means that the node found a gate closed.
@@ -204,8 +217,9 @@ impl Rollout {
         let target = self
             .goal
             .target()
-            .filter(|it| it.version != report.version)?;
-        let (target, running) = (&target.version, &report.version);
+            .filter(|target| target.version != report.version)?;
+        let target = &target.version;
+        let running = &report.version;
         Some(match &report.fallback_reason {
             Some(reason) => format!("version {target} {reason}; the node returned to {running}"),
             None => format!("the node was restarted and runs {running} instead of {target}"),
@@ -222,7 +236,10 @@ impl Rollout {
 impl Participant {
     /// Returns the result of the current task, if the node has finished it.
     fn result(&self, report: &NodeReport) -> Option<Result<(), String>> {
-        let result = report.result.as_ref().filter(|it| it.task == self.task)?;
+        let result = report
+            .result
+            .as_ref()
+            .filter(|result| result.task == self.task)?;
         Some(result.error.clone().map_or(Ok(()), Err))
     }
 }

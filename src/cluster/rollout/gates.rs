@@ -42,23 +42,26 @@ impl Rollout {
             node.map(|(node, _)| observation.address(node))
         };
         // A node starts to heal a returning drive only once it has connected to it.
-        let drives: u64 = observation.reports().map(|(_, it)| it.local_drives).sum();
-        if let Some(node) = find(&|it| it.online_drives < drives) {
+        let drives: u64 = observation
+            .reports()
+            .map(|(_, report)| report.local_drives)
+            .sum();
+        if let Some(node) = find(&|report| report.online_drives < drives) {
             return Some(Blocker::Disconnected(node));
         }
-        if self.gates == Gates::All && find(&|it| !it.raft_can_spare).is_some() {
+        if self.gates == Gates::All && find(&|report| !report.raft_can_spare).is_some() {
             return Some(Blocker::RaftMajority(next));
         }
-        if self.gates == Gates::All && find(&|it| !it.sets_can_spare).is_some() {
+        if self.gates == Gates::All && find(&|report| !report.sets_can_spare).is_some() {
             return Some(Blocker::ErasureSets(next));
         }
-        find(&|it| !it.is_caught_up).map(Blocker::Healing)
+        find(&|report| !report.is_caught_up).map(Blocker::Healing)
     }
 
     /// Returns whether the cluster can no longer spare the node whose turn has begun.
     pub fn is_turn_unsafe(&self, observation: &Observation) -> bool {
         self.blocker(observation)
-            .is_some_and(|it| !matches!(it, Blocker::Healing(_)))
+            .is_some_and(|blocker| !matches!(blocker, Blocker::Healing(_)))
     }
 
     /// Returns a node that is not serving, unless it is offline and takes no part.

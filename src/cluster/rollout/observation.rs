@@ -29,16 +29,22 @@ impl Observation {
 
     /// Returns the address of a node, or its ID if it has left the cluster.
     pub fn address(&self, node: u64) -> String {
-        let known = self.nodes.get(&node).map(|it| it.address.clone());
+        let known = self
+            .nodes
+            .get(&node)
+            .map(|observed| observed.address.clone());
         known.unwrap_or_else(|| format!("node {node}"))
     }
 
     pub(crate) fn is_offline(&self, node: u64) -> bool {
-        !self.nodes.get(&node).is_some_and(|it| it.is_alive)
+        !self
+            .nodes
+            .get(&node)
+            .is_some_and(|observed| observed.is_alive)
     }
 
     pub(crate) fn is_serving(&self, node: u64) -> bool {
-        self.report(node).is_some_and(|it| !it.is_stopping)
+        self.report(node).is_some_and(|report| !report.is_stopping)
     }
 }
 

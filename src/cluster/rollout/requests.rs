@@ -96,11 +96,13 @@ impl RolloutState {
     /// [`Error::Busy`] or [`Error::TurnUnfinished`] otherwise.
     pub fn check_idle(&self, is_rollback: bool) -> Result<(), Error> {
         match &self.current {
-            Some(it) if it.turn().is_some() && it.status != Status::Running => {
+            Some(rollout) if rollout.turn().is_some() && rollout.status != Status::Running => {
                 Err(Error::TurnUnfinished)
             }
-            Some(it) if it.is_in_progress() || it.status == Status::Paused && !is_rollback => {
-                Err(Error::Busy(it.goal.name()))
+            Some(rollout)
+                if rollout.is_in_progress() || rollout.status == Status::Paused && !is_rollback =>
+            {
+                Err(Error::Busy(rollout.goal.name()))
             }
             _ => Ok(()),
         }
@@ -128,14 +130,14 @@ impl RolloutState {
             Goal::Update(_) | Goal::Rollback(_) if !is_forced => true,
             _ => !observation.is_offline(**node),
         };
-        let version = |node: &u64| observation.report(*node).map(|it| &it.version);
+        let version = |node: &u64| observation.report(*node).map(|report| &report.version);
         let (status, phase) = match &plan.goal {
             Goal::Drain(_) => (Status::Running, Phase::Staged),
-            Goal::Update(it)
+            Goal::Update(target)
                 if observation
                     .nodes
                     .keys()
-                    .all(|node| version(node) == Some(&it.version)) =>
+                    .all(|node| version(node) == Some(&target.version)) =>
             {
                 (Status::Done, Phase::Done)
             }
@@ -169,17 +171,19 @@ impl RolloutState {
     fn check_not_halted(&self) -> Result<(), Error> {
         let halted = self
             .unfinished()
-            .filter(|it| it.is_staged || matches!(it.goal, Goal::Rollback(_)));
-        halted.map_or(Ok(()), |it| Err(Error::Halted(it.goal.name())))
+            .filter(|rollout| rollout.is_staged || matches!(rollout.goal, Goal::Rollback(_)));
+        halted.map_or(Ok(()), |rollout| Err(Error::Halted(rollout.goal.name())))
     }
 
     fn check_goal(&self, goal: &Goal, observation: &Observation) -> Result<(), Error> {
         match goal {
             Goal::Update(target) => {
-                let mut running = observation.reports().map(|(_, it)| it.version.clone());
+                let mut running = observation
+                    .reports()
+                    .map(|(_, report)| report.version.clone());
                 let target = target.version.clone();
-                let newer =
-                    running.find(|it| Version::parse(it).ok() > Version::parse(&target).ok());
+                let newer = running
+                    .find(|version| Version::parse(version).ok() > Version::parse(&target).ok());
                 newer.map_or(Ok(()), |running| Err(Error::Downgrade { target, running }))
             }
             Goal::Rollback(target) => match self.previous_versions.last() {
@@ -203,7 +207,7 @@ impl RolloutState {
         let mut next = self.successor();
         let is_open = self
             .unfinished()
-            .is_some_and(|it| it.status != Status::Cancelled);
+            .is_some_and(|rollout| rollout.status != Status::Cancelled);
         let rollout = next.current.as_mut().filter(|_| is_open);
         match (control, rollout) {
             (Control::Finalize, rollout) => {
@@ -219,7 +223,7 @@ impl RolloutState {
                 if let Some(rollout) = next
                     .current
                     .as_mut()
-                    .filter(|it| it.goal == Goal::Drain(node))
+                    .filter(|rollout| rollout.goal == Goal::Drain(node))
                 {
                     rollout.status = Status::Cancelled;
                     rollout.nodes.clear();
@@ -252,11 +256,11 @@ impl RolloutState {
         {
             return Err(Error::Unavailable(observation.address(*node)));
         }
-        let versions = || observation.reports().map(|(_, it)| &it.version);
+        let versions = || observation.reports().map(|(_, report)| &report.version);
         if versions().min() != versions().max() {
             return Err(Error::MixedVersions);
         }
-        match observation.reports().find(|(_, it)| it.is_on_trial) {
+        match observation.reports().find(|(_, report)| report.is_on_trial) {
             Some((node, _)) => Err(Error::OnTrial(observation.address(node))),
             None => Ok(()),
         }
@@ -270,13 +274,14 @@ impl Rollout {
             self.nodes
                 .retain(|id, node| node.phase.is_turn() || !observation.is_offline(*id));
         }
-        (self.status, self.halt_reason) = (Status::Running, None);
+        self.status = Status::Running;
+        self.halt_reason = None;
         if !self.is_staged {
             self.status = Status::Staging;
             let failed = self
                 .nodes
                 .values_mut()
-                .filter(|it| it.phase == Phase::Failed);
+                .filter(|node| node.phase == Phase::Failed);
             failed.for_each(|node| node.enter(Phase::Staging, revision));
         }
     }

@@ -25,9 +25,9 @@ impl RolloutState {
 
     /// Returns the current rollout, if it is in progress or can be resumed.
     pub fn unfinished(&self) -> Option<&Rollout> {
-        let is_unfinished = |it: &&Rollout| {
-            it.is_in_progress()
-                || matches!(it.status, Status::Paused | Status::Halted) && !it.dry_run
+        let is_unfinished = |rollout: &&Rollout| {
+            rollout.is_in_progress()
+                || matches!(rollout.status, Status::Paused | Status::Halted) && !rollout.dry_run
         };
         self.current.as_ref().filter(is_unfinished)
     }
@@ -79,12 +79,15 @@ impl Rollout {
     /// Returns the node that has its turn, or else the next one: a failed node first, then one
     /// whose turn was withdrawn, and the Raft leader last.
     pub fn next_node(&self, leader: Option<u64>) -> Option<u64> {
-        let waiting = self.nodes.iter().filter(|(_, it)| it.phase != Phase::Done);
-        let next = waiting.min_by_key(|(id, it)| {
+        let waiting = self
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.phase != Phase::Done);
+        let next = waiting.min_by_key(|(id, node)| {
             (
-                !it.phase.is_turn(),
-                it.phase != Phase::Failed,
-                it.incarnation == 0,
+                !node.phase.is_turn(),
+                node.phase != Phase::Failed,
+                node.incarnation == 0,
                 Some(**id) == leader,
             )
         });
@@ -205,11 +208,14 @@ pub struct Participant {
 
 impl Participant {
     pub(crate) fn enter(&mut self, phase: Phase, revision: u64) {
-        (self.phase, self.task, self.error) = (phase, revision, None);
+        self.phase = phase;
+        self.task = revision;
+        self.error = None;
     }
 
     pub(crate) fn fail(&mut self, error: String) {
-        (self.phase, self.error) = (Phase::Failed, Some(error));
+        self.phase = Phase::Failed;
+        self.error = Some(error);
     }
 }
 

@@ -140,10 +140,18 @@ impl Model {
     fn commit(&mut self, next: Option<RolloutState>) {
         let Some(next) = next else { return };
         assert_eq!(next.revision, self.state.revision + 1);
-        let (before, after) = (self.state.current.as_ref(), next.current.as_ref().unwrap());
-        assert!(after.nodes.values().filter(|it| it.phase.is_turn()).count() <= 1);
+        let before = self.state.current.as_ref();
+        let after = next.current.as_ref().unwrap();
+        assert!(
+            after
+                .nodes
+                .values()
+                .filter(|node| node.phase.is_turn())
+                .count()
+                <= 1
+        );
         assert!(next.drained.len() <= 1);
-        if before.is_some_and(|it| it.id != after.id) {
+        if before.is_some_and(|before| before.id != after.id) {
             assert_eq!(before.unwrap().turn(), None, "a turn was abandoned");
             self.restarted.clear();
         }
@@ -162,7 +170,7 @@ impl Model {
             let is_last = after
                 .nodes
                 .values()
-                .filter(|it| it.phase != Phase::Done)
+                .filter(|node| node.phase != Phase::Done)
                 .count()
                 == 1;
             assert!(id != self.leader || is_last || before.nodes[&id].incarnation > 0);
@@ -170,7 +178,7 @@ impl Model {
         if let Some(target) = after.goal.target()
             && after.status == Status::Done
             && after.gates != Gates::Forced
-            && before.is_some_and(|it| it.status == Status::Running)
+            && before.is_some_and(|before| before.status == Status::Running)
         {
             assert!(
                 self.nodes
@@ -184,7 +192,9 @@ impl Model {
     /// Stops a node. It starts again with `trial`, or else with its installed version.
     fn stop(&mut self, id: u64, trial: Option<&str>) {
         let node = &mut self.nodes[id as usize];
-        (node.is_up, self.is_healed, node.report.result) = (false, false, None);
+        node.is_up = false;
+        self.is_healed = false;
+        node.report.result = None;
         node.report.incarnation += 1;
         node.report.version = trial.unwrap_or(&node.installed).to_owned();
     }
@@ -197,7 +207,7 @@ impl Model {
         let Some(own) = rollout.nodes.get(&id).filter(|_| was_up) else {
             return;
         };
-        let version = rollout.goal.target().map(|it| it.version.as_str());
+        let version = rollout.goal.target().map(|target| target.version.as_str());
         let build = if version == Some(NEW) {
             self.build
         } else {
@@ -215,7 +225,7 @@ impl Model {
                         .report
                         .result
                         .as_ref()
-                        .is_some_and(|it| it.task == own.task) =>
+                        .is_some_and(|result| result.task == own.task) =>
             {
                 None
             }
@@ -392,7 +402,8 @@ fn halted_update_is_not_discarded_by_a_dry_run_or_finalize() {
         dry_run: true,
         now_ms: 0,
     };
-    let (observation, halted) = (model.observe(false), Err(Error::Halted("update")));
+    let observation = model.observe(false);
+    let halted = Err(Error::Halted("update"));
     assert_eq!(model.state.start(plan, &observation), halted);
     assert_eq!(model.state.control(Control::Finalize, &observation), halted);
 }

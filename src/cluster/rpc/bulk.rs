@@ -281,7 +281,8 @@ mod tests {
             .flatten()
             .collect();
         for len in [1, 3, 4, 5, 16, 1000] {
-            let (mut buffer, mut received) = (ChunkBuffer::default(), Vec::new());
+            let mut buffer = ChunkBuffer::default();
+            let mut received = Vec::new();
             for chunk in joined.chunks(len) {
                 buffer.push(Bytes::copy_from_slice(chunk));
                 while let Some(message) = buffer.next_message::<proto::MuxResponse>().unwrap() {

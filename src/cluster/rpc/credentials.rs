@@ -286,9 +286,10 @@ impl Credentials {
     /// Records the peer's certificate if the newest CA signed it, and returns whether it did.
     fn record_reissue(&self, connection: &CommonState) -> bool {
         let newest = Arc::clone(&self.0.tls.borrow().newest);
-        let certificate = peer_certificate(connection).filter(|it| is_signed_by(&*newest, it));
-        let Some((certificate, node)) =
-            certificate.and_then(|it| Some((it, certificate_node_id(it)?)))
+        let certificate =
+            peer_certificate(connection).filter(|certificate| is_signed_by(&*newest, certificate));
+        let Some((certificate, node)) = certificate
+            .and_then(|certificate| Some((certificate, certificate_node_id(certificate)?)))
         else {
             return false;
         };

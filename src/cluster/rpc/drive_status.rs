@@ -76,7 +76,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn response_waits_until_status_changes_or_wait_ends() {
-        let (server, drive) = (RpcServer::new(NODE_2), MemoryDrive::new(identity(2), 0));
+        let server = RpcServer::new(NODE_2);
+        let drive = MemoryDrive::new(identity(2), 0);
         server.attach_drive((0, 0, 0), Arc::new(drive.clone()));
         let first = server
             .list_drives(proto::ListDrivesRequest::default())

@@ -114,7 +114,8 @@ fn check_response(response: Outcome) -> Option<()> {
 
 /// Returns the messages of a stream that arrives in pieces, and whether it ends cleanly.
 fn read_stream<M: Message + Default>(input: &[u8], piece_len: usize) -> (Vec<M>, bool) {
-    let (mut buffer, mut messages) = (ChunkBuffer::default(), Vec::new());
+    let mut buffer = ChunkBuffer::default();
+    let mut messages = Vec::new();
     for piece in input.chunks(piece_len) {
         buffer.push(Bytes::copy_from_slice(piece));
         while let Some(message) = buffer.next_message().transpose() {

@@ -175,10 +175,8 @@ impl MuxSession {
     fn close(&self, reason: &Status) {
         let mut state = self.state.lock();
         state.ended = true;
-        let (queue, mut pending) = (
-            std::mem::take(&mut state.queue),
-            std::mem::take(&mut state.pending),
-        );
+        let queue = std::mem::take(&mut state.queue);
+        let mut pending = std::mem::take(&mut state.pending);
         drop(state);
         self.send_waker.wake();
         for request in queue {
@@ -264,9 +262,10 @@ impl Stream for RequestStream {
         self.session.send_waker.register(context.waker());
         let mut state = self.session.state.lock();
         if state.queue.is_empty() {
-            return match state.ended {
-                true => Poll::Ready(None),
-                false => Poll::Pending,
+            return if state.ended {
+                Poll::Ready(None)
+            } else {
+                Poll::Pending
             };
         }
         let requests = take_batch(&mut state.queue);

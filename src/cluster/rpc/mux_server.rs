@@ -197,9 +197,10 @@ impl Stream for ResponseStream {
             self.ready.extend(responses);
         }
         if self.ready.is_empty() {
-            return match self.ended && self.in_flight.is_empty() {
-                true => Poll::Ready(None),
-                false => Poll::Pending,
+            return if self.ended && self.in_flight.is_empty() {
+                Poll::Ready(None)
+            } else {
+                Poll::Pending
             };
         }
         if self.should_delay_batch(context) {
@@ -215,7 +216,8 @@ async fn handle_request(
     session: NodeService,
     mux_request: proto::MuxRequest,
 ) -> Vec<proto::MuxResponse> {
-    let (server, id) = (&session.server, mux_request.id);
+    let server = &session.server;
+    let id = mux_request.id;
     let responses = match mux_request.op {
         Some(Op::Commit(request)) => commit(server, request).await,
         Some(Op::Records(request)) => read_records(server, request).await,
@@ -287,9 +289,10 @@ async fn commit(server: &RpcServer, request: Box<proto::CommitRequest>) -> OpRes
     let committed = target.drive.commit(commit).await;
     let committed = committed.map_err(|error| error_to_status(&error))?;
     target.check()?;
-    let peers = match has_watermarks {
-        true => codec::encode_peers(&target.drive.log_positions().1),
-        false => Vec::new(),
+    let peers = if has_watermarks {
+        codec::encode_peers(&target.drive.log_positions().1)
+    } else {
+        Vec::new()
     };
     let log_position = committed.position;
     Ok(vec![Outcome::Commit(proto::CommitResponse {

@@ -96,8 +96,8 @@ impl PeerClient {
     /// Sends a message on a long-lived stream, which is several times cheaper than one call each.
     pub(crate) fn send_gossip(&self, message: proto::GossipMessage) {
         let open_stream = || {
-            let ((sender, messages), connection) =
-                (mpsc::channel(GOSSIP_QUEUE_LEN), self.control.connection());
+            let (sender, messages) = mpsc::channel(GOSSIP_QUEUE_LEN);
+            let connection = self.control.connection();
             tokio::spawn(async move {
                 let mut client = GossipClient::with_origin(connection.await.ok()?, origin());
                 client.deliver(ReceiverStream::new(messages)).await.ok()
@@ -187,7 +187,7 @@ impl PeerClient {
         let response = timeout(wait + POLL_TIMEOUT, poll).await.ok().flatten();
         let waited = response
             .as_ref()
-            .map(|it| Duration::from_micros(it.waited_us));
+            .map(|response| Duration::from_micros(response.waited_us));
         *self.round_trip.lock() = waited.map(|waited| started.elapsed().saturating_sub(waited));
         let Some(response) = response else {
             return false;
@@ -234,7 +234,9 @@ impl PeerClient {
 
 /// Polls a peer's drives until its client is dropped.
 async fn poll_loop(node: Weak<PeerClient>) {
-    let (mut failures, mut known_digest, mut last_digest) = (0, None, None);
+    let mut failures = 0;
+    let mut known_digest = None;
+    let mut last_digest = None;
     loop {
         let started = Instant::now();
         let Some(node) = node.upgrade() else {

@@ -172,7 +172,8 @@ impl Peers {
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         // Boxed so that the gRPC client is compiled in this crate, at its optimisation level.
         Box::pin(async move {
-            let (node, started) = (self.check_call(to, request.len())?, Instant::now());
+            let node = self.check_call(to, request.len())?;
+            let started = Instant::now();
             let connection = timeout(time_limit, channel(node).connection())
                 .await
                 .map_err(|_| CallError::Unreachable(timeout_reason(node, time_limit)))?
@@ -217,7 +218,8 @@ impl Peers {
     /// Returns the totals of the connections to other nodes.
     pub fn traffic(&self) -> Traffic {
         let nodes = self.nodes.values();
-        let channels = nodes.flat_map(|it| [&it.control, &it.calls, &it.reads, &it.writes]);
+        let channels =
+            nodes.flat_map(|peer| [&peer.control, &peer.calls, &peer.reads, &peer.writes]);
         channels.map(|channel| channel.traffic.read()).sum()
     }
 
@@ -234,7 +236,8 @@ impl Peers {
         let known = self.nodes.get(&node).cloned();
         // An unknown node gets an empty address, so its drives stay offline.
         let node = known.unwrap_or_else(|| PeerClient::new(node, "", &self.tls));
-        let (interner, admissions) = (Arc::clone(&self.interner), Arc::clone(&self.admissions));
+        let interner = Arc::clone(&self.interner);
+        let admissions = Arc::clone(&self.admissions);
         let inner = DriveClient::new(Arc::clone(&node), expected, interner, admissions);
         node.monitor_drive(&inner);
         Arc::new(RemoteDrive { inner })
@@ -242,6 +245,7 @@ impl Peers {
 }
 
 fn timeout_reason(node: &PeerClient, time_limit: Duration) -> String {
-    let (address, millis) = (&node.address, time_limit.as_millis());
+    let address = &node.address;
+    let millis = time_limit.as_millis();
     format!("call to node {address} timed out after {millis} ms")
 }

@@ -262,9 +262,10 @@ impl DriveClient {
             )?;
         }
         // A continuation key that does not advance would make the caller loop forever.
-        match merged.next.as_ref().is_some_and(|next| *next <= scan.start) {
-            true => Err(MALFORMED_RESPONSE),
-            false => Ok(merged),
+        if merged.next.as_ref().is_some_and(|next| *next <= scan.start) {
+            Err(MALFORMED_RESPONSE)
+        } else {
+            Ok(merged)
         }
     }
 

@@ -75,7 +75,8 @@ async fn accept(listener: TcpListener, acceptor: TlsAcceptor, server: Arc<RpcSer
     let mut connections = tokio::task::JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         stream.set_nodelay(true).unwrap();
-        let (acceptor, server) = (acceptor.clone(), Arc::clone(&server));
+        let acceptor = acceptor.clone();
+        let server = Arc::clone(&server);
         connections.spawn(async move {
             if let Ok(stream) = acceptor.accept(crate::buffered_socket(stream)).await {
                 server.serve(stream).await;

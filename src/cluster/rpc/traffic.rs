@@ -24,11 +24,11 @@ pub struct Traffic {
 
 impl Sum for Traffic {
     fn sum<I: Iterator<Item = Self>>(all: I) -> Self {
-        all.fold(Self::default(), |sum, it| Self {
-            sent_bytes: sum.sent_bytes + it.sent_bytes,
-            received_bytes: sum.received_bytes + it.received_bytes,
-            connect_failures: sum.connect_failures + it.connect_failures,
-            disconnects: sum.disconnects + it.disconnects,
+        all.fold(Self::default(), |sum, traffic| Self {
+            sent_bytes: sum.sent_bytes + traffic.sent_bytes,
+            received_bytes: sum.received_bytes + traffic.received_bytes,
+            connect_failures: sum.connect_failures + traffic.connect_failures,
+            disconnects: sum.disconnects + traffic.disconnects,
         })
     }
 }

@@ -38,7 +38,8 @@ where
 {
     let uri = request.uri().clone();
     let method = tower::service_fn(move |request: Request<Bytes>| {
-        let (service, request) = (service.clone(), R::decode(uri.path(), request.into_inner()));
+        let service = service.clone();
+        let request = R::decode(uri.path(), request.into_inner());
         async move {
             let request = request.ok_or_else(malformed_request)?;
             let response = service.dispatch_call(request, None).await?;

@@ -65,8 +65,11 @@ impl TargetStatus {
             self.state = other.state;
         }
         if self.endpoint.is_empty() && !other.endpoint.is_empty() {
-            (self.arn, self.id, self.endpoint) = (other.arn, other.id, other.endpoint);
-            (self.queue_limit, self.overflow) = (other.queue_limit, other.overflow);
+            self.arn = other.arn;
+            self.id = other.id;
+            self.endpoint = other.endpoint;
+            self.queue_limit = other.queue_limit;
+            self.overflow = other.overflow;
         }
         self.errors.extend(other.errors);
         self.oldest_seconds = self.oldest_seconds.max(other.oldest_seconds);
@@ -82,7 +85,8 @@ impl TargetStatus {
 
     /// Describes a backlog or a loss of events that needs an administrator's attention.
     pub fn warning(&self) -> Option<String> {
-        let (arn, state) = (&self.arn, &self.state);
+        let arn = &self.arn;
+        let state = &self.state;
         let problem = match (self.is_full, self.overflow.as_str()) {
             (true, "drop") => "has a full backlog, and new events are dropped".to_owned(),
             (true, _) => "has a full backlog, and writes that it subscribes to fail".to_owned(),

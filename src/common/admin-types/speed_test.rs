@@ -38,7 +38,8 @@ pub struct ObjectSpeed {
 impl ObjectSpeed {
     /// Returns the sum of the write and read throughput, by which results are ranked.
     pub fn total_throughput(&self) -> u64 {
-        let (put, get) = (self.put.throughput_per_sec, self.get.throughput_per_sec);
+        let put = self.put.throughput_per_sec;
+        let get = self.get.throughput_per_sec;
         put.saturating_add(get)
     }
 }

@@ -159,29 +159,29 @@ impl BucketRequest {
 
     /// Records bytes of the request body.
     pub fn record_received(&self, len: usize) {
-        self.add(|it| &it.received_bytes, len);
+        self.add(|counters| &counters.received_bytes, len);
     }
 
     /// Records bytes of the response body.
     pub fn record_sent(&self, len: usize) {
-        self.add(|it| &it.sent_bytes, len);
+        self.add(|counters| &counters.sent_bytes, len);
     }
 
     /// Records the status and the time to first byte.
     pub fn record_response(&self, status: u16, first_byte: Duration) {
         self.0.has_response.store(true, Relaxed);
         let index = TTFB_SECONDS.partition_point(|bound| *bound < first_byte.as_secs_f64());
-        self.add(|it| &it.responses[index], 1);
+        self.add(|counters| &counters.responses[index], 1);
         match status {
-            400..500 => self.add(|it| &it.client_errors, 1),
-            500.. => self.add(|it| &it.server_errors, 1),
+            400..500 => self.add(|counters| &counters.client_errors, 1),
+            500.. => self.add(|counters| &counters.server_errors, 1),
             _ => {}
         }
     }
 
     /// Records a server error that interrupted a response already counted as successful.
     pub fn record_aborted_response(&self) {
-        self.add(|it| &it.server_errors, 1);
+        self.add(|counters| &counters.server_errors, 1);
     }
 }
 
@@ -209,7 +209,13 @@ mod tests {
             request.begin(bucket, "GetObject", at(secs));
             request
         };
-        let names = || -> Vec<String> { stats.select(None).into_iter().map(|it| it.0).collect() };
+        let names = || -> Vec<String> {
+            stats
+                .select(None)
+                .into_iter()
+                .map(|entry| entry.0)
+                .collect()
+        };
         let _running = begin("running", 0);
         for number in 0..2 * PAIRS_MAX {
             begin(&format!("b{number}"), 0);

@@ -175,9 +175,10 @@ impl Connection {
         };
         state.reservations.drain(..count);
         if !state.request.is_active {
-            let class = match state.request.is_authenticated {
-                true => Class::Idle,
-                false => Class::Unauthenticated,
+            let class = if state.request.is_authenticated {
+                Class::Idle
+            } else {
+                Class::Unauthenticated
             };
             self.reclassify(&mut state, class);
         }

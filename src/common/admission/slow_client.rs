@@ -39,8 +39,8 @@ mod tests {
     #[test]
     fn trickling_client_is_slow_but_bursty_client_is_not() {
         let second = Duration::from_secs(1);
-        let (mut trickling, mut bursty) =
-            (SlowClientDetector::default(), SlowClientDetector::default());
+        let mut trickling = SlowClientDetector::default();
+        let mut bursty = SlowClientDetector::default();
         for _ in 0..4 {
             trickling.record(1000, second);
             bursty.record(TRANSFERRED_MIN, 4 * second);

@@ -158,9 +158,10 @@ impl Table {
                 .or_else(|| self.newest(Class::Authenticated));
             (victim, Limit::Connections)
         };
-        match self.evict(victim, limit) {
-            true => Eviction::Started,
-            false => Eviction::TooEarly,
+        if self.evict(victim, limit) {
+            Eviction::Started
+        } else {
+            Eviction::TooEarly
         }
     }
 

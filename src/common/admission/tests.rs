@@ -97,7 +97,9 @@ async fn anonymous_requests_get_half_of_the_slots() {
     let control = control(4, 100);
     let callers = [anonymous, anonymous, anonymous, user, user];
     let connections = callers.map(|open| open(&control));
-    let admitted = connections.each_ref().map(|it| try_slot(it));
+    let admitted = connections
+        .each_ref()
+        .map(|connection| try_slot(connection));
     assert_eq!(admitted, [true, true, false, true, true]);
     let error = connections[2].acquire_request_slot().await.unwrap_err();
     assert_eq!(error.code, ErrorCode::SlowDown);
@@ -110,11 +112,10 @@ async fn authenticated_requests_overtake_anonymous_ones() {
     let control = control(1, 100);
     let running = user(&control);
     assert!(try_slot(&running));
-    let (first, second) = (anonymous(&control), user(&control));
-    let (mut early, mut late) = (
-        first.acquire_request_slot().boxed(),
-        second.acquire_request_slot().boxed(),
-    );
+    let first = anonymous(&control);
+    let second = user(&control);
+    let mut early = first.acquire_request_slot().boxed();
+    let mut late = second.acquire_request_slot().boxed();
     assert!((&mut early).now_or_never().is_none());
     assert!(!running.is_contended(), "by an anonymous request");
     assert!((&mut late).now_or_never().is_none());
@@ -142,7 +143,7 @@ async fn a_slot_granted_to_a_cancelled_request_is_released() {
 async fn a_lower_limit_applies_once_enough_requests_have_ended() {
     let control = control(3, 100);
     let running = [(); 3].map(|()| user(&control));
-    assert!(running.iter().all(|it| try_slot(it)));
+    assert!(running.iter().all(|connection| try_slot(connection)));
     control.set_request_limit(1, WAIT);
     let next = user(&control);
     for connection in &running {
@@ -155,7 +156,8 @@ async fn a_lower_limit_applies_once_enough_requests_have_ended() {
 #[tokio::test(start_paused = true)]
 async fn a_slot_is_held_until_the_response_is_written() {
     let control = control(1, 100);
-    let (first, second) = (user(&control), user(&control));
+    let first = user(&control);
+    let second = user(&control);
     assert!(try_slot(&first));
     first.release_written();
     first.end_request();
@@ -167,7 +169,8 @@ async fn a_slot_is_held_until_the_response_is_written() {
 #[tokio::test(start_paused = true)]
 async fn public_callers_cannot_use_the_memory_of_users() {
     let control = control(4, 100);
-    let (large, small) = (anonymous(&control), anonymous(&control));
+    let large = anonymous(&control);
+    let small = anonymous(&control);
     large.reserve_memory(1 << 30).await.unwrap();
     small.try_reserve_memory(UNCHARGED_MEMORY).unwrap();
     small.try_reserve_memory(1).unwrap_err();
@@ -201,7 +204,8 @@ async fn detached_work_keeps_its_slot_after_a_disconnect() {
 
 #[tokio::test(start_paused = true)]
 async fn slow_requests_leave_the_window_of_their_account() {
-    let (control, limits) = (control(512, 1000), RateLimits::default());
+    let control = control(512, 1000);
+    let limits = RateLimits::default();
     let started = Instant::now();
     let upload = async |name| {
         let connection = caller(&control, CallerClass::User, name, &limits).await;
@@ -260,7 +264,8 @@ async fn disconnecting_does_not_evade_the_limit_on_proposals() {
 
 #[tokio::test(start_paused = true)]
 async fn links_do_not_use_up_the_rate_of_their_owner_or_bucket() {
-    let (control, limits) = (control(4, 100), default_limits(3, 0));
+    let control = control(4, 100);
+    let limits = default_limits(3, 0);
     for class in [CallerClass::Link, CallerClass::User] {
         for number in 0..5 {
             let request = caller(&control, class, "ann", &limits).await;
@@ -272,7 +277,8 @@ async fn links_do_not_use_up_the_rate_of_their_owner_or_bucket() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_transfers_share_the_bandwidth() {
-    let (control, limits) = (control(4, 100), default_limits(0, 1 << 20));
+    let control = control(4, 100);
+    let limits = default_limits(0, 1 << 20);
     let started = Instant::now();
     let transfer = async |_| {
         let request = caller(&control, CallerClass::User, "ann", &limits).await;
@@ -336,13 +342,17 @@ async fn more_connections_do_not_get_an_account_more_cpu_time() {
 #[tokio::test(start_paused = true)]
 async fn the_oldest_unauthenticated_connection_is_evicted_after_its_grace_period() {
     let control = control(4, 6);
-    let (user, download) = (authenticated(&control), anonymous(&control));
+    let user = authenticated(&control);
+    let download = anonymous(&control);
     assert!(try_slot(&download));
     let flood = [(); 3].map(|()| anonymous(&control));
     let started = Instant::now();
     control.evict_until_below_limit().await;
     assert!(started.elapsed() >= GRACE_PERIOD);
-    assert_eq!(flood.map(|it| is_evicted(&it)), [true, false, false]);
+    assert_eq!(
+        flood.map(|connection| is_evicted(&connection)),
+        [true, false, false]
+    );
     assert!(!is_evicted(&user) && !is_evicted(&download));
     assert_eq!(
         control.rejection_count(Limit::UnauthenticatedConnections),
@@ -363,7 +373,7 @@ async fn a_valid_request_that_was_not_read_yet_cancels_an_eviction() {
         0
     );
     let mut occupancy = control.occupancy();
-    assert!(occupancy.any(|it| it.limit == Limit::Connections && it.used == 1));
+    assert!(occupancy.any(|entry| entry.limit == Limit::Connections && entry.used == 1));
 }
 
 #[tokio::test(start_paused = true)]
@@ -457,7 +467,8 @@ async fn authenticated_connections_cannot_shut_out_new_ones() {
 #[tokio::test(start_paused = true)]
 async fn a_lack_of_descriptors_evicts_only_unused_connections() {
     let control = control(4, 100);
-    let (active, idle) = (authenticated(&control), authenticated(&control));
+    let active = authenticated(&control);
+    let idle = authenticated(&control);
     finish(&idle);
     assert!(control.free_descriptor() && is_evicted(&idle));
     assert!(!control.free_descriptor() && !is_evicted(&active));

@@ -134,18 +134,18 @@ mod tests {
         let secret = |byte| SecretKey::from_random(&[byte; 40]).reveal().to_owned();
         let name = |byte| AccessKey::from_random(&[byte; 20]).to_string();
         let letters = "abcdefghijklmnopqrstuvwxyz234567".repeat(8);
-        let each = |len| {
+        let repeat_each = |len| {
             letters
                 .chars()
-                .flat_map(move |it| std::iter::repeat_n(it, len))
+                .flat_map(move |letter| std::iter::repeat_n(letter, len))
         };
         assert_eq!(
             (0..=255).map(secret).collect::<String>(),
-            each(40).collect::<String>()
+            repeat_each(40).collect::<String>()
         );
         assert_eq!(
             (0..=255).map(name).collect::<String>(),
-            each(20).collect::<String>().to_uppercase()
+            repeat_each(20).collect::<String>().to_uppercase()
         );
     }
 

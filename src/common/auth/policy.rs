@@ -127,9 +127,10 @@ impl<'a> AccessRequest<'a> {
 
     /// Returns the ARN of the resource, or `None` for a cluster-wide admin, KMS or STS request.
     fn resource(&self) -> Option<&str> {
-        let arn = match self.is_bucket {
-            true => self.arn.strip_suffix('/')?,
-            false => &self.arn,
+        let arn = if self.is_bucket {
+            self.arn.strip_suffix('/')?
+        } else {
+            &self.arn
         };
         Some(arn).filter(|arn| !arn.is_empty())
     }
@@ -252,7 +253,7 @@ impl Policy {
             if effect == Some(entry.effect) || !entry.actions.contains(request.action) {
                 continue;
             }
-            let is_named = |it: &Statement| it.named_actions.contains(request.action);
+            let is_named = |statement: &Statement| statement.named_actions.contains(request.action);
             if request.requires_name
                 && entry.effect == Effect::Allow
                 && !self.statements.get(entry.position).is_some_and(is_named)
@@ -273,9 +274,10 @@ impl Policy {
             }
         }
         // An unfinished match could have been a Deny, or the exception of an Allow.
-        match context.overruns() == request.earlier_overruns {
-            true => effect,
-            false => Some(Effect::Deny),
+        if context.overruns() == request.earlier_overruns {
+            effect
+        } else {
+            Some(Effect::Deny)
         }
     }
 
@@ -284,7 +286,8 @@ impl Policy {
         /// Covers a principal, or a statement's entry in the index.
         const NAME_SIZE: usize = 160;
         let size = |statement: &Statement| {
-            let (resources, conditions) = (&statement.resources.items, &statement.conditions);
+            let resources = &statement.resources.items;
+            let conditions = &statement.conditions;
             size_of::<Statement>()
                 + NAME_SIZE * (statement.principals.items.len() + resources.len())
                 + resources.iter().map(Pattern::memory_size).sum::<usize>()
@@ -295,10 +298,8 @@ impl Policy {
 
     /// Returns whether a resource in the policy can match the bucket or its objects.
     pub fn mentions_bucket(&self, bucket: &BucketName) -> bool {
-        let (bucket_arn, object_prefix) = (
-            format!("{S3_ARN_PREFIX}{bucket}"),
-            format!("{S3_ARN_PREFIX}{bucket}/"),
-        );
+        let bucket_arn = format!("{S3_ARN_PREFIX}{bucket}");
+        let object_prefix = format!("{S3_ARN_PREFIX}{bucket}/");
         let mentions = |pattern: &Pattern| {
             pattern.can_start_with(&object_prefix)
                 || pattern.matches(&bucket_arn, &ConditionValues::default())
@@ -332,13 +333,16 @@ impl Policy {
         let entries = self.index.candidates(&request.arn);
         let entries = entries.take_while(|_| context.spend(1).is_some());
         entries
-            .filter(|it| it.effect == Effect::Allow && it.actions.contains(Action::ListBucket))
+            .filter(|statement| {
+                statement.effect == Effect::Allow && statement.actions.contains(Action::ListBucket)
+            })
             .filter_map(|entry| self.statements.get(entry.position))
             .flat_map(|statement| {
                 let conditions = statement.conditions.iter();
-                let on_prefix = conditions.filter(|it| it.key() == "s3:prefix");
+                let on_prefix = conditions.filter(|condition| condition.key() == "s3:prefix");
                 // The values of a condition are alternatives, so a few of them suffice.
-                on_prefix.flat_map(|it| it.string_patterns().iter().take(PREFIXES_MAX / 2))
+                on_prefix
+                    .flat_map(|condition| condition.string_patterns().iter().take(PREFIXES_MAX / 2))
             })
             .filter_map(|pattern| pattern.expand_prefix(context))
             .take(PREFIXES_MAX)
@@ -389,14 +393,18 @@ impl Policy {
 /// Returns whether the statements, taken together, admit unspecified callers from much of the
 /// internet.
 fn grants_public_access(statements: &[Statement]) -> bool {
-    let restricts_caller = |it: &Condition| {
-        it.is_never_true()
-            || it.is_allowlist() && it.has_fixed_values() && CALLER_KEYS.contains(&it.key())
+    let restricts_caller = |condition: &Condition| {
+        condition.is_never_true()
+            || condition.is_allowlist()
+                && condition.has_fixed_values()
+                && CALLER_KEYS.contains(&condition.key())
     };
     let mut networks = Vec::new();
     for statement in statements {
         if statement.effect == Effect::Deny
-            || !statement.principals.matches(|it| *it == Principal::Anyone)
+            || !statement
+                .principals
+                .matches(|principal| *principal == Principal::Anyone)
             || statement.conditions.iter().any(restricts_caller)
         {
             continue;
@@ -405,7 +413,7 @@ fn grants_public_access(statements: &[Statement]) -> bool {
             .conditions
             .iter()
             .filter_map(Condition::source_networks);
-        match allowlists.find(|it| !Network::are_broad(it)) {
+        match allowlists.find(|networks| !Network::are_broad(networks)) {
             Some(allowed) => networks.extend_from_slice(allowed),
             None => return true,
         }
@@ -468,9 +476,10 @@ fn check_identity(
             || pattern.can_start_with(KMS_ARN_PREFIX)
             || foreign::is_resource(pattern.literal_prefix())
     };
-    match resources.iter().all(is_valid) {
-        true => Ok(()),
-        false => Err(MalformedPolicy::new("Policy has invalid resource")),
+    if resources.iter().all(is_valid) {
+        Ok(())
+    } else {
+        Err(MalformedPolicy::new("Policy has invalid resource"))
     }
 }
 
@@ -497,14 +506,16 @@ fn check_bucket(
     }
     for action in &actions.items {
         let matches_known = |on_objects| {
-            let foreign = match on_objects {
-                true => foreign::OBJECT_ACTIONS,
-                false => foreign::BUCKET_ACTIONS,
+            let foreign = if on_objects {
+                foreign::OBJECT_ACTIONS
+            } else {
+                foreign::BUCKET_ACTIONS
             };
             let mut names = action_names::s3_actions(on_objects).chain(foreign.split_whitespace());
             names.any(|name| action.matches(name, &context))
         };
-        let (on_bucket, on_objects) = (matches_known(false), matches_known(true));
+        let on_bucket = matches_known(false);
+        let on_objects = matches_known(true);
         if !on_bucket && !on_objects {
             return Err(MalformedPolicy::new("Policy has invalid action"));
         }

@@ -105,9 +105,10 @@ impl SessionKey {
     /// [`Error::InvalidToken`] if this key did not sign it, or [`Error::ExpiredToken`].
     pub fn verify(&self, token: &str, now: Timestamp) -> Result<(Session, SecretKey), Error> {
         let (session, secret) = self.decode(token).ok_or(Error::InvalidToken)?;
-        match session.expires_ms > now.as_millis() {
-            true => Ok((session, secret)),
-            false => Err(Error::ExpiredToken),
+        if session.expires_ms > now.as_millis() {
+            Ok((session, secret))
+        } else {
+            Err(Error::ExpiredToken)
         }
     }
 

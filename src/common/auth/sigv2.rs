@@ -147,7 +147,9 @@ impl ClaimV2 {
             "query-string authentication requires the Signature, Expires and AWSAccessKeyId \
              parameters",
         );
-        let (mut access_key, mut signature, mut expires) = (None, None, None);
+        let mut access_key = None;
+        let mut signature = None;
+        let mut expires = None;
         let mut session = None;
         for (name, value) in query_pairs(view.query)? {
             let slot = match name.as_str() {
@@ -208,7 +210,8 @@ impl ClaimV2 {
             headers: &headers,
             ..*view
         };
-        let (text, queries) = (self.string_to_sign(view, bucket)?, signed_queries(view)?);
+        let text = self.string_to_sign(view, bucket)?;
+        let queries = signed_queries(view)?;
         let is_signed = |suffix: &str| {
             queries.iter().any(|query| {
                 let text = [&text, suffix.as_bytes(), query.as_bytes()].concat();
@@ -264,7 +267,11 @@ impl ClaimV2 {
         view: &RequestView<'_>,
         bucket: Option<&str>,
     ) -> Result<Vec<u8>, Error> {
-        let header = |name: &str| view.headers.get(name).map_or(&b""[..], |v| v.as_bytes());
+        let header = |name: &str| {
+            view.headers
+                .get(name)
+                .map_or(&b""[..], |value| value.as_bytes())
+        };
         let is_repeated = |name: &&str| view.headers.get_all(*name).iter().count() > 1;
         if let Some(name) = ["content-md5", "content-type"]
             .into_iter()

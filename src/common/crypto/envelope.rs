@@ -182,7 +182,8 @@ impl Envelope {
             wrapped: [0; 32],
             tag: [0; 16],
         };
-        let (aad, cipher) = (envelope.aad(), envelope.cipher(kek, context));
+        let aad = envelope.aad();
+        let cipher = envelope.cipher(kek, context);
         envelope.wrapped.copy_from_slice(&key.0[..]);
         envelope.tag = cipher.encrypt([0; 12], &aad, &mut envelope.wrapped);
         envelope
@@ -274,10 +275,8 @@ mod tests {
     #[test]
     fn unwraps_only_with_same_key_and_context() {
         let key = DataKey::new(&[3; 32]);
-        let (kek, ctx) = (
-            KeyEncryptionKey::new([1; 32]),
-            context(1, "a", &[("b", "c")]),
-        );
+        let kek = KeyEncryptionKey::new([1; 32]);
+        let ctx = context(1, "a", &[("b", "c")]);
         let envelope = Envelope::wrap_key(EnvelopeKind::SseC, &kek, &ctx, &key, [4; 32]);
         let decoded = Envelope::from_bytes(&envelope.to_bytes()).unwrap();
         assert_eq!(decoded, envelope);
@@ -300,7 +299,8 @@ mod tests {
 
     #[test]
     fn detects_any_flipped_bit() {
-        let (kek, ctx) = (KeyEncryptionKey::new([1; 32]), context(1, "a", &[]));
+        let kek = KeyEncryptionKey::new([1; 32]);
+        let ctx = context(1, "a", &[]);
         let wrapped = WrappedKey {
             source: "kes".to_owned(),
             master: "a".to_owned(),
@@ -316,8 +316,8 @@ mod tests {
             for bit in 0..bytes.len() * 8 {
                 let mut flipped = bytes.clone();
                 flipped[bit / 8] ^= 1 << (bit % 8);
-                let result =
-                    Envelope::from_bytes(&flipped).and_then(|it| it.unwrap_key(&kek, &ctx));
+                let result = Envelope::from_bytes(&flipped)
+                    .and_then(|envelope| envelope.unwrap_key(&kek, &ctx));
                 assert!(result.is_err(), "bit {bit} of {kind:?}");
             }
             assert!(Envelope::from_bytes(&bytes[1..]).is_err());

@@ -40,7 +40,8 @@ mod tests {
     fn matches_nist_test_vector() {
         let key = bytes("603deb1015ca71be2b73aef0857d77811f352c073b6108d72d9810a30914dff4");
         let mut buffer: [u8; 24] = bytes("6bc1bee22e409f96e93d7e117393172aae2d8a571e03ac9c");
-        let (stream, iv) = (Keystream::new(&key), "f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff");
+        let stream = Keystream::new(&key);
+        let iv = "f0f1f2f3f4f5f6f7f8f9fafbfcfdfeff";
         stream.apply(bytes(iv), &mut buffer);
         let expected = "601ec313775789a5b7a7f504bbf3d228f443e3ca4d62b59a";
         assert_eq!(buffer, bytes(expected));

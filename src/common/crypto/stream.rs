@@ -32,9 +32,10 @@ pub fn ciphertext_len(size: u64) -> u64 {
 pub fn plaintext_len(len: u64) -> Result<u64, CryptoError> {
     let tags = len.div_ceil(CHUNK_LEN + TAG_LEN_U64) * TAG_LEN_U64;
     let size = len.checked_sub(tags).ok_or(CryptoError)?;
-    match ciphertext_len(size) == len {
-        true => Ok(size),
-        false => Err(CryptoError),
+    if ciphertext_len(size) == len {
+        Ok(size)
+    } else {
+        Err(CryptoError)
     }
 }
 
@@ -71,7 +72,8 @@ fn part_ranges(
 /// Returns the range of the concatenated ciphertext that must be read to decrypt the plaintext
 /// `range`. It consists of whole chunks.
 pub fn ciphertext_range(parts: &[EncryptedPart], range: ByteRange) -> ByteRange {
-    let (mut part_offset, mut result) = (0, ByteRange::full(0));
+    let mut part_offset = 0;
+    let mut result = ByteRange::full(0);
     for (part, part_range) in part_ranges(parts, range) {
         let part_len = ciphertext_len(part.size);
         if !part_range.is_empty() {
@@ -207,7 +209,9 @@ impl StreamDecryptor {
     /// [`CryptoError`] if a chunk fails authentication or the input extends past the range.
     pub fn update(&mut self, mut input: Bytes) -> Result<Bytes, CryptoError> {
         let capacity = self.partial.len() + input.len();
-        let (mut output, mut start, mut end) = (None, 0, 0);
+        let mut output = None;
+        let mut start = 0;
+        let mut end = 0;
         while !input.is_empty() {
             if self.current.is_none() {
                 self.current = self.parts.next().map(|(part, part_range)| {
@@ -217,7 +221,8 @@ impl StreamDecryptor {
                 });
             }
             let (cursor, part_range) = self.current.as_mut().ok_or(CryptoError)?;
-            let (span, chunk_len) = (cursor.range(), cursor.len() + TAG_LEN);
+            let span = cursor.range();
+            let chunk_len = cursor.len() + TAG_LEN;
             // Only a chunk that is split between inputs is copied.
             let contiguous = (self.partial.is_empty() && input.len() >= chunk_len)
                 .then(|| input.split_to(chunk_len));
@@ -231,7 +236,8 @@ impl StreamDecryptor {
             let (ciphertext, tag) = chunk.split_last_chunk().ok_or(CryptoError)?;
             let output = output.get_or_insert_with(|| output_buffer(&mut self.outputs, capacity));
             let plaintext = output.get_mut(end..end + cursor.len()).ok_or(CryptoError)?;
-            let (cipher, nonce) = (&cursor.cipher, cursor.nonce()?);
+            let cipher = &cursor.cipher;
+            let nonce = cursor.nonce()?;
             cipher.decrypt_into(nonce, ciphertext, tag, plaintext)?;
             self.partial.clear();
             cursor.next_index += 1;
@@ -345,7 +351,8 @@ mod tests {
                 prop_assert_eq!(plaintext_len(len), Ok(*size));
             }
             let size = plain.len() as u64 + 1;
-            let (one, other) = (ends.0 % size, ends.1 % size);
+            let one = ends.0 % size;
+            let other = ends.1 % size;
             let range = ByteRange { start: one.min(other), end: one.max(other) };
             let within = ciphertext_range(&parts, range);
             let within = &encrypted[within.start as usize..within.end as usize];
@@ -417,12 +424,14 @@ mod tests {
             let chunk = encrypted.split_to(CHUNK_LEN as usize + TAG_LEN);
             decryptor.update(chunk).unwrap()
         };
-        let (first, second) = (next(), next());
+        let first = next();
+        let second = next();
         let mut expected = plain.chunks(CHUNK_LEN as usize);
         assert_eq!(first, expected.next().unwrap());
         let address = first.as_ptr();
         drop(first);
-        let (third, fourth) = (next(), next());
+        let third = next();
+        let fourth = next();
         assert_eq!(third.as_ptr(), address);
         assert!([second, third, fourth].iter().eq(expected));
     }

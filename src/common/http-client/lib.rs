@@ -82,7 +82,8 @@ impl Client {
         request: Request<Bytes>,
         len_max: usize,
     ) -> io::Result<Response<Bytes>> {
-        let (mut response, mut body) = (self.execute(request).await?, Vec::new());
+        let mut response = self.execute(request).await?;
+        let mut body = Vec::new();
         while let Some(chunk) = response.chunk().await.map_err(root_cause)? {
             if body.len() + chunk.len() > len_max {
                 let reason = format!("the response is longer than {len_max} bytes");
@@ -132,9 +133,10 @@ pub async fn download(tls: ClientConfig, url: &str, len_max: usize) -> io::Resul
             .body(Bytes::new())
             .map_err(io::Error::other)?;
         let mut response = timeout(DOWNLOAD_IDLE_TIMEOUT, client.execute(request)).await??;
-        let (status, location) = (response.status(), response.headers().get(LOCATION));
+        let status = response.status();
+        let location = response.headers().get(LOCATION);
         if let Some(location) = location
-            .and_then(|it| it.to_str().ok())
+            .and_then(|value| value.to_str().ok())
             .filter(|_| status.is_redirection())
         {
             url = url.join(location).map_err(io::Error::other)?;

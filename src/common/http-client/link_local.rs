@@ -51,9 +51,10 @@ pub(crate) fn blocked_error() -> io::Error {
 pub async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     let mut addresses: Vec<_> = lookup_host((host, port)).await?.collect();
     addresses.retain(|address| !is_link_local(address.ip()));
-    match addresses.is_empty() {
-        true => Err(blocked_error()),
-        false => Ok(addresses),
+    if addresses.is_empty() {
+        Err(blocked_error())
+    } else {
+        Ok(addresses)
     }
 }
 

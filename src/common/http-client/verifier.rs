@@ -38,7 +38,8 @@ impl CertVerifier {
         user_certs: Vec<CertificateDer<'static>>,
         system_certs: Vec<CertificateDer<'static>>,
     ) -> Self {
-        let (provider, mut roots) = (Arc::new(default_provider()), RootCertStore::empty());
+        let provider = Arc::new(default_provider());
+        let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(user_certs.iter().cloned().chain(system_certs));
         let roots =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
@@ -166,15 +167,18 @@ mod tests {
     #[test]
     fn ignoring_the_name_still_requires_the_ca() {
         let create_ca = || {
-            let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+            let mut params = CertificateParams::default();
+            let key = KeyPair::generate().unwrap();
             params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
             let certificate = params.self_signed(&key).unwrap();
             (vec![certificate.der().clone()], Issuer::new(params, key))
         };
-        let ((ca, issuer), (other_ca, _)) = (create_ca(), create_ca());
+        let (ca, issuer) = create_ca();
+        let (other_ca, _) = create_ca();
         let params = CertificateParams::new(["host".to_owned()]).unwrap();
         let leaf = params.signed_by(&KeyPair::generate().unwrap(), &issuer);
-        let (leaf, name) = (leaf.unwrap(), ServerName::try_from("other").unwrap());
+        let leaf = leaf.unwrap();
+        let name = ServerName::try_from("other").unwrap();
         let accepts = |verifier: CertVerifier| {
             let result = verifier.verify_server_cert(leaf.der(), &[], &name, &[], UnixTime::now());
             result.is_ok()

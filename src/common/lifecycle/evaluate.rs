@@ -189,20 +189,25 @@ impl Rules {
         let rules: Vec<&Rule> = self.for_key(key).collect();
         let mut find_rule = |index: usize, version: &Version, is_due: &dyn Fn(&Rule) -> bool| {
             rules.iter().copied().find(|rule| {
-                let tags = || match version.is_marker {
-                    true => &[][..],
-                    false => tags_of(index),
+                let tags = || {
+                    if version.is_marker {
+                        &[][..]
+                    } else {
+                        tags_of(index)
+                    }
                 };
                 is_due(rule)
                     && rule.filter.matches_size(version.size)
                     && rule.filter.matches_tags(tags)
             })
         };
-        let current_rule = find_rule(0, current, &|rule| match current.is_marker {
-            true => versions.len() == 1 && rule.is_marker_due(current.modified, clock),
-            false => rule
-                .object_deadline(current.modified, clock.day)
-                .is_some_and(|at| at <= clock.now),
+        let current_rule = find_rule(0, current, &|rule| {
+            if current.is_marker {
+                versions.len() == 1 && rule.is_marker_due(current.modified, clock)
+            } else {
+                rule.object_deadline(current.modified, clock.day)
+                    .is_some_and(|at| at <= clock.now)
+            }
         });
         let is_replaced = |version: &Version| match versioning {
             Versioning::Off | Versioning::Suspended => version.id == VersionId::Null,
@@ -213,7 +218,8 @@ impl Rules {
         for (newer, (successor, version)) in pairs.enumerate().rev() {
             // Clocks differ between nodes, so the successor may have the earlier timestamp.
             let since = successor.modified.max(version.modified);
-            let (kind, index) = (ActionKind::DeleteVersion, newer + 1);
+            let kind = ActionKind::DeleteVersion;
+            let index = newer + 1;
             let is_due = |rule: &Rule| rule.is_noncurrent_due(since, newer, clock);
             let rule = find_rule(index, version, &is_due);
             let rule = rule.or(current_rule.filter(|_| is_replaced(version)));

@@ -22,7 +22,7 @@
 //! }]);
 //! let written = Timestamp::from_millis(5);
 //! let deadline = rules.expiry("a.log", 100, &[], written, DayLength::default());
-//! assert_eq!(deadline.map(|it| it.at.as_secs()), Some(2 * 86_400));
+//! assert_eq!(deadline.map(|due| due.at.as_secs()), Some(2 * 86_400));
 //! ```
 
 mod evaluate;

@@ -105,7 +105,9 @@ impl Manifest {
     ///
     /// Fails if the binary cannot be read.
     pub fn describe(build: BuildInfo, mut binary: impl Read) -> io::Result<Self> {
-        let (mut hasher, mut size, mut buffer) = (Sha256::new(), 0, vec![0; 256 << 10]);
+        let mut hasher = Sha256::new();
+        let mut size = 0;
+        let mut buffer = vec![0; 256 << 10];
         while let len @ 1.. = binary.read(&mut buffer)? {
             hasher.update(&buffer[..len]);
             size += len as u64;
@@ -136,9 +138,10 @@ impl Manifest {
     ///
     /// [`Error::WrongPlatform`] if it is not.
     pub fn check_platform(&self) -> Result<(), Error> {
-        match self.build.platform == platform() {
-            true => Ok(()),
-            false => Err(Error::WrongPlatform(self.build.platform.clone())),
+        if self.build.platform == platform() {
+            Ok(())
+        } else {
+            Err(Error::WrongPlatform(self.build.platform.clone()))
         }
     }
 }
@@ -226,11 +229,12 @@ impl TrustedKeys {
         }
         let manifest: Manifest = serde_json::from_str(manifest)
             .map_err(|error| Error::BadManifest(error.to_string()))?;
-        match is_version(&manifest.build.version) {
-            true => Ok(manifest),
-            false => Err(Error::BadManifest(
+        if is_version(&manifest.build.version) {
+            Ok(manifest)
+        } else {
+            Err(Error::BadManifest(
                 "the version is not a semantic version".to_owned(),
-            )),
+            ))
         }
     }
 }

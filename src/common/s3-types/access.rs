@@ -94,7 +94,7 @@ impl ObjectOwnership {
             Self::BucketOwnerPreferred,
             Self::ObjectWriter,
         ];
-        all.into_iter().find(|it| it.as_str() == text)
+        all.into_iter().find(|ownership| ownership.as_str() == text)
     }
 }
 
@@ -115,6 +115,8 @@ pub fn parse_ownership_controls(body: &[u8]) -> Result<ObjectOwnership, S3Error>
 /// Serializes the `GetBucketOwnershipControls` response.
 pub fn ownership_controls(ownership: ObjectOwnership) -> String {
     let mut document = Document::new("OwnershipControls");
-    document.element("Rule", |d| d.text("ObjectOwnership", ownership.as_str()));
+    document.element("Rule", |xml| {
+        xml.text("ObjectOwnership", ownership.as_str())
+    });
     document.finish()
 }

@@ -219,7 +219,7 @@ mod tests {
         let code = |pairs: &[(&str, &str)]| {
             NewObject::from_headers(&headers(pairs))
                 .map(|_| ())
-                .map_err(|e| e.code)
+                .map_err(|error| error.code)
         };
         let value = "v".repeat(2045);
         assert_eq!(code(&[("x-amz-meta-abc", &value)]), Ok(()));
@@ -252,7 +252,7 @@ mod tests {
         let new = NewObject::from_headers(&sent).unwrap();
         assert_eq!(new.headers.content_type.as_deref(), Some("text/plain"));
         assert_eq!(new.headers.content_encoding.as_deref(), Some("gzip"));
-        let metadata = [("a", "1"), ("b", "ü")].map(|(n, v)| (n.to_owned(), v.to_owned()));
+        let metadata = [("a", "1"), ("b", "ü")].map(|(n, value)| (n.to_owned(), value.to_owned()));
         assert_eq!(new.headers.user_metadata, metadata);
         assert_eq!(new.storage_class, StorageClass::Reduced);
         assert_eq!(new.tags.len(), 1);
@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn validates_checksum_algorithm_and_type() {
         let parse = |pairs: &[(&str, &str)]| {
-            ChecksumSpec::from_headers(&headers(pairs)).map_err(|e| e.code)
+            ChecksumSpec::from_headers(&headers(pairs)).map_err(|error| error.code)
         };
         let bad = [
             &[("x-amz-checksum-algorithm", "MD4")][..],

@@ -128,7 +128,7 @@ fn body_checksum(headers: &HeaderMap) -> Result<Option<BodyChecksum>, S3Error> {
     }
     for name in non_empty_header(headers, "x-amz-trailer")?
         .iter()
-        .flat_map(|t| t.split(','))
+        .flat_map(|list| list.split(','))
     {
         let algorithm = ChecksumAlgorithm::from_header(name.trim()).ok_or_else(|| {
             S3Error::invalid_request(
@@ -180,7 +180,7 @@ mod tests {
                 (name, HeaderValue::from_str(value).unwrap())
             })
             .collect();
-        BodyHeaders::from_headers(&headers, ChecksumTarget::Body).map_err(|e| e.code)
+        BodyHeaders::from_headers(&headers, ChecksumTarget::Body).map_err(|error| error.code)
     }
 
     #[test]
@@ -221,7 +221,9 @@ mod tests {
             .unwrap();
         let check = |name: &str, value: &str| {
             let trailers = [(name.to_owned(), value.to_owned())];
-            declared.check(computed, &trailers).map_err(|e| e.code)
+            declared
+                .check(computed, &trailers)
+                .map_err(|error| error.code)
         };
         let correct = computed.to_base64();
         assert_eq!(

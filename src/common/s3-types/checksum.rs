@@ -289,7 +289,7 @@ impl ChecksumType {
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Composite, Self::FullObject]
             .into_iter()
-            .find(|t| t.as_str().eq_ignore_ascii_case(text))
+            .find(|kind| kind.as_str().eq_ignore_ascii_case(text))
     }
 
     /// Returns the default type of a multipart upload: full-object for CRC-64/NVME, otherwise
@@ -497,7 +497,7 @@ mod tests {
             for algorithm in ChecksumAlgorithm::ALL.into_iter().filter(|a| a.crc().is_some()) {
                 let parts: Vec<(Checksum, u64)> = [&a, &b, &c]
                     .into_iter()
-                    .map(|p| (sum(algorithm, p), p.len() as u64))
+                    .map(|part| (sum(algorithm, part), part.len() as u64))
                     .collect();
                 let combined = combine_crcs(&parts).unwrap();
                 assert_eq!(combined, ObjectChecksum::full_object(sum(algorithm, &whole)));

@@ -227,7 +227,8 @@ impl ChunkedDecoder {
             return Ok(Some(std::mem::take(&mut self.trailers)));
         }
         let (name, value) = line.split_once(':').ok_or_else(bad)?;
-        let (name, value) = (name.trim().to_ascii_lowercase(), value.trim());
+        let name = name.trim().to_ascii_lowercase();
+        let value = value.trim();
         if name == "x-amz-trailer-signature" && self.framing == Framing::SignedTrailer {
             let signature = parse_signature(value).ok_or_else(bad)?;
             return match self.trailers.signature.replace(signature) {
@@ -305,11 +306,12 @@ mod tests {
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut % (body.len() + 1)).collect();
         cuts.push(body.len());
         cuts.sort_unstable();
-        let (mut from, mut events) = (0, Vec::new());
+        let mut from = 0;
+        let mut events = Vec::new();
         for cut in cuts {
             let mut piece = Bytes::copy_from_slice(&body[from..cut]);
             from = cut;
-            while let Some(event) = decoder.next(&mut piece).map_err(|e| e.code)? {
+            while let Some(event) = decoder.next(&mut piece).map_err(|error| error.code)? {
                 match (events.last_mut(), event) {
                     (Some(ChunkEvent::Data(before)), ChunkEvent::Data(more)) => {
                         *before = Bytes::from([&before[..], &more].concat());
@@ -319,7 +321,7 @@ mod tests {
             }
             assert!(piece.is_empty(), "the decoder must consume all input");
         }
-        decoder.finish().map_err(|e| e.code)?;
+        decoder.finish().map_err(|error| error.code)?;
         Ok(events)
     }
 
@@ -469,7 +471,8 @@ mod tests {
             decode(Framing::UnsignedTrailer, 3, &body, &[]),
             Ok(expected)
         );
-        let empty = decode(Framing::UnsignedTrailer, 0, b"0\r\n\r\n", &[]).map(|e| e.len());
+        let empty =
+            decode(Framing::UnsignedTrailer, 0, b"0\r\n\r\n", &[]).map(|events| events.len());
         assert_eq!(empty, Ok(3));
     }
 
@@ -499,7 +502,7 @@ mod tests {
             framing in framings(), texts in vec("[a-z\r\n]{1,40}", 0..5), cuts in vec(any::<usize>(), 0..12),
         ) {
             let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
-            let len = texts.iter().map(|t| t.len() as u64).sum();
+            let len = texts.iter().map(|text| text.len() as u64).sum();
             let line = "x-amz-checksum-crc32c:sOO8/Q==\r\n";
             let body = match framing {
                 Framing::Signed => signed(&texts, "\r\n"),

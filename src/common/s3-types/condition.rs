@@ -55,7 +55,7 @@ pub(crate) fn unquote_etag(tag: &str) -> &str {
     let tag = tag.trim();
     let tag = tag.strip_prefix("W/").unwrap_or(tag);
     tag.strip_prefix('"')
-        .and_then(|t| t.strip_suffix('"'))
+        .and_then(|rest| rest.strip_suffix('"'))
         .unwrap_or(tag)
 }
 
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn read_conditions_follow_rfc_precedence() {
         let base = ReadConditions::default();
-        let code = |c: &ReadConditions| c.check("aa", at(100)).map_err(|e| e.code);
+        let code = |c: &ReadConditions| c.check("aa", at(100)).map_err(|error| error.code);
         assert_eq!(code(&base), Ok(()));
         let wrong = ReadConditions {
             if_match: tags("\"bb\""),
@@ -284,7 +284,9 @@ mod tests {
             if_none_match: tags("*"),
             ..ReadConditions::default()
         };
-        let code = seen.check_copy_source("aa", at(1)).map_err(|e| e.code);
+        let code = seen
+            .check_copy_source("aa", at(1))
+            .map_err(|error| error.code);
         assert_eq!(code, Err(ErrorCode::PreconditionFailed));
     }
 
@@ -298,7 +300,7 @@ mod tests {
             if_match: tags("\"aa\""),
             if_none_match: None,
         };
-        let code = |c: &WriteConditions, now| c.check(now).map_err(|e| e.code);
+        let code = |c: &WriteConditions, now| c.check(now).map_err(|error| error.code);
         assert_eq!(
             code(&absent, Some("aa")),
             Err(ErrorCode::PreconditionFailed)

@@ -149,8 +149,8 @@ mod tests {
 
     fn source(raw: &str) -> Result<(String, String, Option<VersionId>), ErrorCode> {
         parse_source(raw)
-            .map(|(b, k, v)| (b.to_string(), k.to_string(), v))
-            .map_err(|e| e.code)
+            .map(|(b, key, version)| (b.to_string(), key.to_string(), version))
+            .map_err(|error| error.code)
     }
 
     #[test]

@@ -61,14 +61,17 @@ impl CorsRequest<'_> {
             |patterns: &[String], text: &str| patterns.iter().any(|pattern| matches(pattern, text));
         let mut budget = COMPARED_BYTES_MAX;
         for rule in rules {
-            let has_method = rule.allowed_methods.iter().any(|it| it == self.method);
+            let has_method = rule
+                .allowed_methods
+                .iter()
+                .any(|method| method == self.method);
             if !has_method || !is_listed(&rule.allowed_origins, self.origin) {
                 continue;
             }
             let patterns = &rule.allowed_headers;
             let len: usize = patterns
                 .iter()
-                .map(|it| size_of::<String>() + it.len())
+                .map(|pattern| size_of::<String>() + pattern.len())
                 .sum();
             budget = budget.checked_sub(len * self.headers.len())?;
             if self.headers.iter().all(|name| is_listed(patterns, name)) {
@@ -125,7 +128,7 @@ impl CorsRule {
         if let Some(method) = self
             .allowed_methods
             .iter()
-            .find(|it| !METHODS.contains(&it.as_str()))
+            .find(|method| !METHODS.contains(&method.as_str()))
         {
             return invalid(format!(
                 "Found unsupported HTTP method in CORS config. Unsupported method is {method}"
@@ -135,7 +138,10 @@ impl CorsRule {
             ("AllowedOrigin", &self.allowed_origins),
             ("AllowedHeader", &self.allowed_headers),
         ] {
-            if let Some(pattern) = patterns.iter().find(|it| it.matches(ANY).count() > 1) {
+            if let Some(pattern) = patterns
+                .iter()
+                .find(|pattern| pattern.matches(ANY).count() > 1)
+            {
                 return invalid(format!(
                     "{name} \"{pattern}\" can not have more than one wildcard."
                 ));
@@ -145,7 +151,7 @@ impl CorsRule {
         if let Some(name) = self
             .expose_headers
             .iter()
-            .find(|it| HeaderName::try_from(it.as_str()).is_err())
+            .find(|name| HeaderName::try_from(name.as_str()).is_err())
         {
             return invalid(format!(
                 "ExposeHeader \"{name}\" is not a valid header name."
@@ -188,18 +194,18 @@ pub fn parse_cors(body: &[u8]) -> Result<Vec<CorsRule>, S3Error> {
 pub fn cors_configuration(rules: &[CorsRule]) -> String {
     let mut document = Document::new("CORSConfiguration");
     for rule in rules {
-        document.element("CORSRule", |d| {
+        document.element("CORSRule", |xml| {
             for (name, values) in [
                 ("AllowedHeader", &rule.allowed_headers),
                 ("AllowedMethod", &rule.allowed_methods),
                 ("AllowedOrigin", &rule.allowed_origins),
                 ("ExposeHeader", &rule.expose_headers),
             ] {
-                values.iter().for_each(|value| d.text(name, value));
+                values.iter().for_each(|value| xml.text(name, value));
             }
-            d.optional("ID", rule.id.as_deref());
+            xml.optional("ID", rule.id.as_deref());
             if let Some(seconds) = rule.max_age_seconds {
-                d.unescaped_text("MaxAgeSeconds", seconds);
+                xml.unescaped_text("MaxAgeSeconds", seconds);
             }
         });
     }

@@ -17,7 +17,8 @@ pub fn encode_metadata_value(value: &str) -> Cow<'_, str> {
     if value.is_ascii() {
         return Cow::Borrowed(value);
     }
-    let (mut words, mut rest) = (Vec::new(), value);
+    let mut words = Vec::new();
+    let mut rest = value;
     while !rest.is_empty() {
         let (text, after) = rest.split_at(rest.floor_char_boundary(WORD_TEXT_MAX));
         words.push(format!("{START}{}{END}", STANDARD.encode(text)));

@@ -69,10 +69,8 @@ impl Encryption {
         op: &Op,
         keys: &CustomerKeys,
     ) -> Result<Option<Self>, S3Error> {
-        let (method, key) = (
-            non_empty_header(headers, SSE_HEADER)?,
-            non_empty_header(headers, KEY_ID_HEADER)?,
-        );
+        let method = non_empty_header(headers, SSE_HEADER)?;
+        let key = non_empty_header(headers, KEY_ID_HEADER)?;
         let context = non_empty_header(headers, CONTEXT_HEADER)?;
         let Some(method) = method else {
             let stray = [(KEY_ID_HEADER, key), (CONTEXT_HEADER, context)];
@@ -147,13 +145,14 @@ pub fn key_name(key: &str) -> &str {
 
 fn parse_key_id(key: &str) -> Result<String, S3Error> {
     let name = key_name(key);
-    match (1..=KEY_LEN_MAX).contains(&name.len()) {
-        true => Ok(name.to_owned()),
-        false => Err(S3Error::invalid_argument(
+    if (1..=KEY_LEN_MAX).contains(&name.len()) {
+        Ok(name.to_owned())
+    } else {
+        Err(S3Error::invalid_argument(
             KEY_ID_HEADER,
             key,
             "Invalid keyId",
-        )),
+        ))
     }
 }
 
@@ -224,18 +223,18 @@ pub fn parse_encryption(body: &[u8]) -> Result<BucketEncryption, S3Error> {
 /// Serializes the `GetBucketEncryption` response.
 pub fn encryption_configuration(encryption: &BucketEncryption) -> String {
     let mut document = Document::new("ServerSideEncryptionConfiguration");
-    document.element("Rule", |d| {
-        d.element(DEFAULT, |d| match &encryption.default {
-            Encryption::SseS3 => d.text("SSEAlgorithm", "AES256"),
+    document.element("Rule", |xml| {
+        xml.element(DEFAULT, |xml| match &encryption.default {
+            Encryption::SseS3 => xml.text("SSEAlgorithm", "AES256"),
             Encryption::SseKms { key, .. } => {
-                d.text("SSEAlgorithm", "aws:kms");
+                xml.text("SSEAlgorithm", "aws:kms");
                 if let Some(key) = key {
-                    d.text("KMSMasterKeyID", key);
+                    xml.text("KMSMasterKeyID", key);
                 }
             }
         });
         if let Some(enabled) = encryption.bucket_key {
-            d.text(BUCKET_KEY, &enabled.to_string());
+            xml.text(BUCKET_KEY, &enabled.to_string());
         }
     });
     document.finish()
@@ -271,7 +270,8 @@ mod tests {
         let put = |fields: &[(&str, &str)]| read(&Method::PUT, "/abc/k", fields);
         let context = BASE64_STANDARD.encode(r#"{"a":"b"}"#);
         let sse_kms = |key: Option<&str>, context: &str| {
-            let (key, context) = (key.map(str::to_owned), context.to_owned());
+            let key = key.map(str::to_owned);
+            let context = context.to_owned();
             Ok(Some(Encryption::SseKms { key, context }))
         };
         assert_eq!(put(&[]), Ok(None));

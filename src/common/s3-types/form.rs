@@ -180,8 +180,8 @@ fn delimiter(headers: &HeaderMap) -> Result<Vec<u8>, S3Error> {
         let reason = "Bucket POST must be of the enclosure-type multipart/form-data";
         return Err(S3Error::from(ErrorCode::PreconditionFailed).with_detail("Condition", reason));
     }
-    let boundary =
-        parameter(&kind, "boundary").filter(|it| (1..=BOUNDARY_LEN_MAX).contains(&it.len()));
+    let boundary = parameter(&kind, "boundary")
+        .filter(|boundary| (1..=BOUNDARY_LEN_MAX).contains(&boundary.len()));
     Ok(format!("\r\n--{}", boundary.ok_or(ErrorCode::MalformedPOSTRequest)?).into())
 }
 

@@ -78,7 +78,7 @@ event_names! {
 impl EventName {
     /// Returns the kind with exactly this name.
     pub fn parse(text: &str) -> Option<Self> {
-        Self::ALL.iter().copied().find(|it| it.as_str() == text)
+        Self::ALL.iter().copied().find(|name| name.as_str() == text)
     }
 
     /// Returns whether `pattern` is this name, or its group such as `s3:ObjectCreated:*`.
@@ -109,8 +109,14 @@ impl EventFilter {
     /// Returns whether the filter selects an event. The key of a bucket event is empty.
     pub fn matches(&self, name: EventName, key: &str) -> bool {
         self.events.iter().any(|pattern| name.matches(pattern))
-            && self.prefix.as_ref().is_none_or(|it| has_prefix(key, it))
-            && self.suffix.as_ref().is_none_or(|it| has_suffix(key, it))
+            && self
+                .prefix
+                .as_ref()
+                .is_none_or(|prefix| has_prefix(key, prefix))
+            && self
+                .suffix
+                .as_ref()
+                .is_none_or(|suffix| has_suffix(key, suffix))
     }
 
     fn add_event(&mut self, pattern: &str) -> Result<(), S3Error> {
@@ -253,10 +259,10 @@ fn parse_rule(element: &Element) -> Result<NotificationRule, S3Error> {
 pub fn notification_configuration(rules: &[NotificationRule]) -> String {
     let mut document = Document::new(ROOT);
     for rule in rules {
-        document.element("QueueConfiguration", |d| {
-            d.text("Id", &rule.id);
-            write_event_filter(d, &rule.filter);
-            d.text("Queue", &rule.arn);
+        document.element("QueueConfiguration", |xml| {
+            xml.text("Id", &rule.id);
+            write_event_filter(xml, &rule.filter);
+            xml.text("Queue", &rule.arn);
         });
     }
     document.finish()
@@ -268,15 +274,15 @@ pub fn write_event_filter(document: &mut Document, filter: &EventFilter) {
     let write_key_rules = |document: &mut Document| {
         for (name, value) in key_rules {
             if let Some(value) = value {
-                document.element("FilterRule", |d| {
-                    d.text("Name", name);
-                    d.text("Value", value);
+                document.element("FilterRule", |xml| {
+                    xml.text("Name", name);
+                    xml.text("Value", value);
                 });
             }
         }
     };
     if key_rules.iter().any(|(_, value)| value.is_some()) {
-        document.element("Filter", |d| d.element("S3Key", write_key_rules));
+        document.element("Filter", |xml| xml.element("S3Key", write_key_rules));
     }
     for event in &filter.events {
         document.text("Event", event);
@@ -306,7 +312,7 @@ impl Listen {
         let mut filter = EventFilter::default();
         for (name, value) in query.pairs() {
             match name {
-                "events" if !filter.events.iter().any(|it| it == value) => {
+                "events" if !filter.events.iter().any(|event| event == value) => {
                     filter.add_event(value)?;
                 }
                 "prefix" | "suffix" => filter.add_key_rule(name, value)?,

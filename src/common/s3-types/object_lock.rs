@@ -152,12 +152,12 @@ pub fn object_lock_configuration(config: ObjectLockConfig) -> String {
     let mut document = Document::new("ObjectLockConfiguration");
     document.text("ObjectLockEnabled", "Enabled");
     if let Some(default) = config.default_retention {
-        document.element("Rule", |d| {
-            d.element("DefaultRetention", |d| {
-                d.text("Mode", default.mode.as_str());
+        document.element("Rule", |xml| {
+            xml.element("DefaultRetention", |xml| {
+                xml.text("Mode", default.mode.as_str());
                 match default.period {
-                    RetentionPeriod::Days(days) => d.unescaped_text("Days", days),
-                    RetentionPeriod::Years(years) => d.unescaped_text("Years", years),
+                    RetentionPeriod::Days(days) => xml.unescaped_text("Days", days),
+                    RetentionPeriod::Years(years) => xml.unescaped_text("Years", years),
                 }
             });
         });

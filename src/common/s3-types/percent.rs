@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn rejects_malformed_escapes_and_invalid_utf8() {
         for bad in ["%", "%4", "%zz", "%ff", "a%c3", "%c3%28"] {
-            let code = decode(bad, Plus::Literal).map_err(|e| e.code);
+            let code = decode(bad, Plus::Literal).map_err(|error| error.code);
             assert_eq!(code, Err(ErrorCode::InvalidURI), "{bad}");
         }
     }

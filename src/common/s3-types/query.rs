@@ -52,7 +52,9 @@ impl Query {
 
     /// Iterates over all names and values.
     pub fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.pairs.iter().map(|(n, v)| (n.as_str(), v.as_str()))
+        self.pairs
+            .iter()
+            .map(|(n, value)| (n.as_str(), value.as_str()))
     }
 
     /// Reads a boolean parameter, which is false if it is missing or empty.
@@ -110,7 +112,7 @@ mod tests {
     fn rejects_invalid_counts_and_caps_large_ones() {
         for bad in ["-1", "x", "99999999999", "1.5"] {
             let query = Query::parse(&format!("max-keys={bad}")).unwrap();
-            let code = query.count("max-keys", 1000).map_err(|e| e.code);
+            let code = query.count("max-keys", 1000).map_err(|error| error.code);
             assert_eq!(code, Err(ErrorCode::InvalidArgument), "{bad}");
         }
         for (raw, count) in [
@@ -127,7 +129,10 @@ mod tests {
     #[test]
     fn version_ids_are_checked() {
         for bad in ["versionId=", "versionId=x", "versionId"] {
-            let code = Query::parse(bad).unwrap().version().map_err(|e| e.code);
+            let code = Query::parse(bad)
+                .unwrap()
+                .version()
+                .map_err(|error| error.code);
             assert_eq!(code, Err(ErrorCode::InvalidArgument), "{bad}");
         }
         let null = Query::parse("versionId=null").unwrap();

@@ -26,7 +26,8 @@ fn parse_range(text: &str) -> Option<RangeSpec> {
         ("", last) => Some(RangeSpec::Last(offset(last)?)),
         (first, "") => Some(RangeSpec::From(offset(first)?)),
         (first, last) => {
-            let (first, last) = (offset(first)?, offset(last)?);
+            let first = offset(first)?;
+            let last = offset(last)?;
             (first <= last).then_some(RangeSpec::FromTo(first, last))
         }
     }

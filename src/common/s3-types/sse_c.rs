@@ -34,9 +34,12 @@ impl CustomerKey {
     /// encryption with customer-provided keys").
     fn from_headers(headers: &HeaderMap, prefix: &str) -> Result<Option<Self>, S3Error> {
         let field = |name: &str| {
-            non_empty_header(headers, &format!("{prefix}{name}")).map(|it| it.map(Zeroizing::new))
+            non_empty_header(headers, &format!("{prefix}{name}"))
+                .map(|value| value.map(Zeroizing::new))
         };
-        let (algorithm, key, md5) = (field("algorithm")?, field("key")?, field("key-md5")?);
+        let algorithm = field("algorithm")?;
+        let key = field("key")?;
+        let md5 = field("key-md5")?;
         if algorithm.is_none() && key.is_none() && md5.is_none() {
             return Ok(None);
         }

@@ -68,7 +68,7 @@ impl TagSet {
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
             let decoded =
-                decode(key, Plus::Space).and_then(|k| Ok((k, decode(value, Plus::Space)?)));
+                decode(key, Plus::Space).and_then(|key| Ok((key, decode(value, Plus::Space)?)));
             pairs.push(decoded.map_err(|_| {
                 let message = "The header 'x-amz-tagging' shall be encoded as UTF-8 then \
                                URLEncoded URL query parameters without tag name duplicates.";
@@ -106,8 +106,8 @@ mod tests {
 
     fn code(header: &str) -> Result<usize, ErrorCode> {
         TagSet::from_header(header)
-            .map(|t| t.len())
-            .map_err(|e| e.code)
+            .map(|tags| tags.len())
+            .map_err(|error| error.code)
     }
 
     #[test]
@@ -139,7 +139,7 @@ mod tests {
         );
         let fifty = (0..50).map(|n| (format!("k{n}"), String::new())).collect();
         assert_eq!(
-            TagSet::new(fifty, TagTarget::Bucket).map(|t| t.len()),
+            TagSet::new(fifty, TagTarget::Bucket).map(|tags| tags.len()),
             Ok(50)
         );
     }

@@ -142,7 +142,7 @@ mod tests {
         let mut headers = HeaderMap::new();
         headers.insert(header::HOST, HeaderValue::from_str(host).unwrap());
         let domains = Domains::new(["example.com", ".S3.example.com:9000"]);
-        Target::parse(path, &headers, &domains).map_err(|e| e.code)
+        Target::parse(path, &headers, &domains).map_err(|error| error.code)
     }
 
     fn object(bucket: &str, key: &str) -> Result<Target, ErrorCode> {

@@ -56,7 +56,7 @@ impl Owner {
     pub const ID: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";
 
     fn write(&self, document: &mut Document, element: &str) {
-        document.element(element, |d| self.write_fields(d));
+        document.element(element, |xml| self.write_fields(xml));
     }
 
     fn write_fields(&self, document: &mut Document) {

@@ -71,7 +71,10 @@ pub struct ObjectLock {
 impl ObjectLock {
     /// Returns whether a legal hold or a retention protects the version at `now`.
     pub fn is_active(&self, now: Timestamp) -> bool {
-        self.legal_hold == Some(true) || self.retention.is_some_and(|it| it.until > now)
+        self.legal_hold == Some(true)
+            || self
+                .retention
+                .is_some_and(|retention| retention.until > now)
     }
 
     /// Returns whether neither a retention nor a legal hold status is set.

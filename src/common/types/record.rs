@@ -114,9 +114,10 @@ impl RecordHeader {
 
     /// Returns how many copies suffice to commit the record again: k, or 1 if it adds no shards.
     pub fn recommit_quorum(&self) -> usize {
-        match self.adds_shards() {
-            true => self.geometry.data(),
-            false => 1,
+        if self.adds_shards() {
+            self.geometry.data()
+        } else {
+            1
         }
     }
 }

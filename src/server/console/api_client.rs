@@ -117,11 +117,13 @@ impl ApiClient {
         let is_session = self
             .credentials
             .as_ref()
-            .is_some_and(|it| it.token.is_some());
-        match request_info(&response).is_some_and(|info| info.failed_login.is_some()) {
-            true if is_session => Err(Error::session_expired()),
-            true => Err(Error::invalid_credentials()),
-            false => Ok(response),
+            .is_some_and(|credentials| credentials.token.is_some());
+        if !request_info(&response).is_some_and(|info| info.failed_login.is_some()) {
+            Ok(response)
+        } else if is_session {
+            Err(Error::session_expired())
+        } else {
+            Err(Error::invalid_credentials())
         }
     }
 
@@ -216,13 +218,13 @@ pub(crate) async fn read_document(response: ConsoleResponse) -> Result<Bytes, Er
 
 /// Returns the text of the first descendant with this name.
 pub(crate) fn find_text<'a>(element: &'a Element, name: &str) -> Option<&'a str> {
-    element
-        .children
-        .iter()
-        .find_map(|child| match child.name == name {
-            true => child.raw_text().ok(),
-            false => find_text(child, name),
-        })
+    element.children.iter().find_map(|child| {
+        if child.name == name {
+            child.raw_text().ok()
+        } else {
+            find_text(child, name)
+        }
+    })
 }
 
 /// Extracts the message from an admin, S3 or STS error document.

@@ -108,9 +108,10 @@ async fn open_archive(
     let connection = Connection::of(ctx.head)?;
     for name in selected_names(ctx, prefix)? {
         let key = format!("{prefix}{name}");
-        match key == prefix || key.ends_with('/') {
-            true => keys.add_folder(&client, bucket, &key, connection).await?,
-            false => keys.add(key, connection)?,
+        if key == prefix || key.ends_with('/') {
+            keys.add_folder(&client, bucket, &key, connection).await?;
+        } else {
+            keys.add(key, connection)?;
         }
     }
     let mut archive = Archive {
@@ -146,9 +147,10 @@ fn selected_names<'a>(
         )));
     }
     let is_too_long = |name: &&str| prefix.len() + name.len() > ObjectKey::LEN_MAX;
-    match names.iter().any(is_too_long) {
-        true => Err(S3Error::from(ErrorCode::KeyTooLongError).into()),
-        false => Ok(names),
+    if names.iter().any(is_too_long) {
+        Err(S3Error::from(ErrorCode::KeyTooLongError).into())
+    } else {
+        Ok(names)
     }
 }
 
@@ -258,10 +260,8 @@ impl Archive {
         }
         if !self.skipped.is_empty() {
             let text = std::mem::take(&mut self.skipped);
-            let (name, now) = (
-                self.names.allocate(SKIPPED_LIST),
-                Timestamp::from_millis(clock_ms()),
-            );
+            let name = self.names.allocate(SKIPPED_LIST);
+            let now = Timestamp::from_millis(clock_ms());
             let header = self.encoder.begin_entry(name, text.len() as u64, now);
             self.body = Some(bytes_response("text/plain", text.into()).into_body());
             return Ok(Some(header));

@@ -50,11 +50,13 @@ pub(crate) async fn serve(ctx: &RequestContext<'_>, path: &str) -> Result<Consol
         None => return Err(Error::not_found()),
     };
     // The names in `assets/` contain a hash of the contents.
-    let caching = match path.starts_with("assets/") {
-        true => "public, max-age=31536000, immutable",
-        false => "no-cache",
+    let caching = if path.starts_with("assets/") {
+        "public, max-age=31536000, immutable"
+    } else {
+        "no-cache"
     };
-    let (headers, value) = (response.headers_mut(), HeaderValue::from_static);
+    let headers = response.headers_mut();
+    let value = HeaderValue::from_static;
     headers.insert(CACHE_CONTROL, value(caching));
     headers.insert(CONTENT_SECURITY_POLICY, value(PAGE_POLICY));
     headers.insert("cross-origin-opener-policy", value("same-origin"));
@@ -72,7 +74,9 @@ fn encode(
         return Ok(bytes_response(content_type, contents));
     }
     let accepted = ctx.head.headers.get(ACCEPT_ENCODING);
-    let accepted = accepted.and_then(|it| it.to_str().ok()).unwrap_or_default();
+    let accepted = accepted
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
     if accepted.split(',').any(|coding| coding.trim() == "gzip") {
         let mut response = bytes_response(content_type, contents);
         response

@@ -144,7 +144,11 @@ async fn forward(
 fn select_headers(headers: &HeaderMap, prefixes: &[&str]) -> HeaderMap {
     headers
         .iter()
-        .filter(|(name, _)| prefixes.iter().any(|it| name.as_str().starts_with(it)))
+        .filter(|(name, _)| {
+            prefixes
+                .iter()
+                .any(|prefix| name.as_str().starts_with(prefix))
+        })
         .map(|(name, value)| (name.clone(), value.clone()))
         .collect()
 }

@@ -33,12 +33,13 @@ impl Link {
         let client = ctx.client(Some(Credentials::long_term(access_key, secret_key)));
         let request = ApiRequest::admin(Method::GET, "share-links/self");
         let fetch = async { read_document(client.send(request).await?).await };
-        let document = fetch
-            .await
-            .map_err(|error| match error.status.is_client_error() {
-                true => unknown(),
-                false => error,
-            })?;
+        let document = fetch.await.map_err(|error| {
+            if error.status.is_client_error() {
+                unknown()
+            } else {
+                error
+            }
+        })?;
         let resource = serde_json::from_slice(&document).map_err(Error::internal)?;
         Ok(Self { client, resource })
     }

@@ -55,7 +55,9 @@ pub(crate) fn set_content_headers(
             headers.insert(alias, value.clone());
         }
     }
-    let stored_type = stored.get(CONTENT_TYPE).and_then(|it| it.to_str().ok());
+    let stored_type = stored
+        .get(CONTENT_TYPE)
+        .and_then(|value| value.to_str().ok());
     let (kind, content_type) = match inline_type(stored_type.unwrap_or_default(), key) {
         Some(safe) if disposition == Disposition::InlineIfSafe => ("inline", safe),
         _ => ("attachment", "application/octet-stream"),

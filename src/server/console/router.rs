@@ -190,7 +190,8 @@ fn is_read(ctx: &RequestContext<'_>) -> bool {
 
 /// Returns what the page needs before sign-in. Any caller can read it.
 fn describe_config(ctx: &RequestContext<'_>) -> ConsoleResponse {
-    let (options, settings) = (&ctx.console.options, ctx.console.backend.settings());
+    let options = &ctx.console.options;
+    let settings = ctx.console.backend.settings();
     let providers = settings.oidc.iter().map(|provider| {
         let config = provider.config();
         let name = config.name.as_str();

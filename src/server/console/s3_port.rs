@@ -36,7 +36,8 @@ impl<S> BrowserSupport<S> {
         let port = self
             .console_port
             .filter(|_| self.config.redirects_browsers)?;
-        let (uri, headers) = (request.uri(), request.headers());
+        let uri = request.uri();
+        let headers = request.headers();
         let is_root = uri.path() == "/" && uri.query().is_none();
         if !is_root || !accepts_html(headers) || headers.contains_key(AUTHORIZATION) {
             return None;

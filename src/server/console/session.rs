@@ -82,7 +82,8 @@ impl Session {
         };
         let duration = ctx.console.options.config.session_duration;
         let number = ctx.console.sign_ins.fetch_add(1, Ordering::Relaxed) % REVOKE_TYPES;
-        let (seconds, revoke_type) = (duration.as_secs().to_string(), format!("console-{number}"));
+        let seconds = duration.as_secs().to_string();
+        let revoke_type = format!("console-{number}");
         let mut form = vec![
             ("Action", action),
             ("Version", "2011-06-15"),

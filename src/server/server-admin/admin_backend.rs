@@ -208,7 +208,8 @@ impl Deployment for ClusterAdmin {
             .config
             .with_settings(new)
             .map_err(|error| error.to_string());
-        let (nodes, state) = (self.known_endpoints(), self.node.cluster_state.view());
+        let nodes = self.known_endpoints();
+        let state = self.node.cluster_state.view();
         Box::pin(async move {
             let new = new?;
             providers::reject_self_references(&old, &new, &nodes).await?;

@@ -25,7 +25,8 @@ pub(crate) struct NodeAdminService(pub(crate) Arc<LocalNode>, pub(crate) Arc<Upd
 
 impl RpcHandler<Request> for NodeAdminService {
     fn handle_call(&self, _from: NodeId, request: Request) -> RpcFuture<Response> {
-        let (node, updater) = (Arc::clone(&self.0), Arc::clone(&self.1));
+        let node = Arc::clone(&self.0);
+        let updater = Arc::clone(&self.1);
         Box::pin(async move {
             execute(&node, &updater, request)
                 .await
@@ -68,7 +69,8 @@ async fn execute(
             Response::Heal(to_document(&report)?)
         }
         Request::CheckShardFiles(request) => {
-            let (pool, set) = (decode(request.pool)?, decode(request.set)?);
+            let pool = decode(request.pool)?;
+            let set = decode(request.set)?;
             node.store.healer().request_full_file_check(pool, set);
             Response::CheckShardFiles(Empty {})
         }

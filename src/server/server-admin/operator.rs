@@ -73,7 +73,8 @@ pub fn send_request<'a>(
         let key = JoinKey::derive(&root.access_key, root.secret_key.expose());
         // The node counts each rejected key as an authentication failure. The secret comes last, so
         // that this happens only if the configured password is wrong.
-        let secret = find_local_secret(contact).map(|it| JoinKey::from_cluster_secret(it.bytes()));
+        let secret =
+            find_local_secret(contact).map(|secret| JoinKey::from_cluster_secret(secret.bytes()));
         let keys: Vec<JoinKey> = [key].into_iter().chain(secret).collect();
         let time_limit = match request {
             OperatorRequest::BackUpState => BACKUP_TIMEOUT,
@@ -167,10 +168,8 @@ impl AlpnHandler for NodeAdminServer {
         let handler = self.handler.get().cloned();
         Box::pin(async move {
             let Some(handler) = handler else { return };
-            let (auth_failures, from) = (
-                &handler.node.sources.sinks.auth_failures,
-                peer_address(&stream),
-            );
+            let auth_failures = &handler.node.sources.sinks.auth_failures;
+            let from = peer_address(&stream);
             auth_failures.delay_handshake(from, RESPONSE_TIMEOUT).await;
             let keys = handler.key.accepted_keys().await;
             let caller = rpc::join::caller_ip(&stream);

@@ -30,7 +30,8 @@ pub(crate) async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<AbandonP
              first"
         )
     })?;
-    let (state, unavailable) = (node.cluster_state.view(), node.health().unavailable_pools());
+    let state = node.cluster_state.view();
+    let unavailable = node.health().unavailable_pools();
     if !state.has_pool(pool) || state.pools.is_decommissioned(pool) {
         return Err(format!(
             "pool {pool} does not exist or holds no objects: see `sarsen admin decommission status`"
@@ -59,10 +60,15 @@ pub(crate) async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<AbandonP
         return Err(format!("no other pool can take new objects: {remedy}"));
     }
     let mut strongest = candidates.clone();
-    strongest.retain(|_, it| !candidates.values().any(|other| it.is_weaker_than(*other)));
-    let successors = match strongest.is_empty() {
-        true => candidates.into_keys().collect(),
-        false => strongest.into_keys().collect(),
+    strongest.retain(|_, strength| {
+        !candidates
+            .values()
+            .any(|other| strength.is_weaker_than(*other))
+    });
+    let successors = if strongest.is_empty() {
+        candidates.into_keys().collect()
+    } else {
+        strongest.into_keys().collect()
     };
     Ok(AbandonPlan {
         successors,
@@ -94,11 +100,10 @@ fn describe_loss(node: &LocalNode, pool: u16, snapshot: &UsageSnapshot) -> Strin
         .to_metrics(&state, node.cluster_state.now())
         .into_iter();
     for bucket in usage.flat_map(|usage| usage.buckets) {
-        let (name, objects) = (bucket.name, bucket.usage.objects);
-        let (lost, bytes) = (
-            share(objects),
-            types::format_size(share(bucket.usage.bytes)),
-        );
+        let name = bucket.name;
+        let objects = bucket.usage.objects;
+        let lost = share(objects);
+        let bytes = types::format_size(share(bucket.usage.bytes));
         if objects > 0 {
             lines.push(format!(
                 "  {name}: about {lost} of {objects} objects ({bytes}), by the last count"
@@ -125,7 +130,8 @@ pub(crate) fn summarize(node: &LocalNode, pool: u16) -> String {
     let sets = || node.topology.sets.iter().filter(|set| set.id.0 == pool);
     let drives: usize = sets().map(|set| set.drives.len()).sum();
     let pattern = sets().next().map_or("", |set| &set.pattern);
-    let (slots, phase) = (state.pools.slots_in(pool), describe_phase(&state, pool));
+    let slots = state.pools.slots_in(pool);
+    let phase = describe_phase(&state, pool);
     let mut parts = vec![format!(
         "pool {pool} ({drives} drives, {pattern}): {slots} of 1024 slots, {phase}"
     )];
@@ -148,17 +154,24 @@ pub(crate) fn summarize(node: &LocalNode, pool: u16) -> String {
 
 fn describe_phase(state: &State, pool: u16) -> String {
     let pools = &state.pools;
-    let (slots, leaving) = (pools.slots_in(pool), pools.slots_leaving(pool));
-    match pools.drained.contains(&pool) {
-        _ if !state.has_pool(pool) => "pending: see the server log for the reason".to_owned(),
-        _ if state.is_abandoned(pool) => "abandoned".to_owned(),
-        false if leaving > 0 => format!("in use, {leaving} slots are leaving it"),
-        false if slots == 0 && !pools.needs_rebalance => {
-            "unused until `sarsen admin rebalance start`".to_owned()
+    let slots = pools.slots_in(pool);
+    let leaving = pools.slots_leaving(pool);
+    if !state.has_pool(pool) {
+        "pending: see the server log for the reason".to_owned()
+    } else if state.is_abandoned(pool) {
+        "abandoned".to_owned()
+    } else if pools.drained.contains(&pool) {
+        if pools.is_decommissioned(pool) {
+            "empty".to_owned()
+        } else {
+            format!("being emptied, {} slots are left", slots + leaving)
         }
-        false => "in use".to_owned(),
-        true if pools.is_decommissioned(pool) => "empty".to_owned(),
-        true => format!("being emptied, {} slots are left", slots + leaving),
+    } else if leaving > 0 {
+        format!("in use, {leaving} slots are leaving it")
+    } else if slots == 0 && !pools.needs_rebalance {
+        "unused until `sarsen admin rebalance start`".to_owned()
+    } else {
+        "in use".to_owned()
     }
 }
 
@@ -168,11 +181,9 @@ fn describe_transfer(node: &LocalNode, pools: &Pools, pool: u16) -> Option<Strin
         .bytes
         .saturating_mul(1000)
         .checked_div(moved.elapsed_ms())?;
-    let (objects, bytes, rate) = (
-        moved.objects,
-        types::format_size(moved.bytes),
-        types::format_size(rate),
-    );
+    let objects = moved.objects;
+    let bytes = types::format_size(moved.bytes);
+    let rate = types::format_size(rate);
     let left = estimate_time_left(node, pool).map_or_else(String::new, |left| {
         format!(", about {} min left", left.as_secs().div_ceil(60).max(1))
     });
@@ -187,7 +198,8 @@ pub(crate) fn estimate_time_left(node: &LocalNode, pool: u16) -> Option<Duration
     let is_running = state.pools.slots_leaving(pool) > 0 && !state.pools.is_relocation_paused();
     let transfer = state.pools.transfers.get(&pool).filter(|_| is_running)?;
     let slot_bytes = node.usage.borrow().total_bytes() / u64::from(Slot::COUNT);
-    let (total, moved) = (slot_bytes.saturating_mul(transfer.slots), transfer.moved);
+    let total = slot_bytes.saturating_mul(transfer.slots);
+    let moved = transfer.moved;
     let left = u128::from(total.checked_sub(moved.bytes)?);
     let left_ms = (left * u128::from(moved.elapsed_ms())).checked_div(moved.bytes.into())?;
     u64::try_from(left_ms).ok().map(Duration::from_millis)

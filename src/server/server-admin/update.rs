@@ -88,7 +88,8 @@ impl Updater {
             uploads: Mutex::default(),
             latest_release: Mutex::default(),
         });
-        let (this, mut draining) = (Arc::clone(&updater), node.draining.clone());
+        let this = Arc::clone(&updater);
+        let mut draining = node.draining.clone();
         tokio::spawn(async move {
             tokio::select! {
                 _ = draining.wait_for(|draining| *draining) => {}

@@ -94,9 +94,12 @@ pub fn read(
 ) -> Result<Command, Error> {
     let line = flags::parse(arguments, client_commands)?;
     let vars = Variables::new(environment, Path::new(SECRETS_DIR))?;
-    let consent = |accepted| match accepted {
-        true => LossConsent::Given,
-        false => LossConsent::Prompt,
+    let consent = |accepted| {
+        if accepted {
+            LossConsent::Given
+        } else {
+            LossConsent::Prompt
+        }
     };
     Ok(match line {
         ParsedArgs::Server(flags) => Command::Serve(Box::new(build_config(&flags, &vars)?)),

@@ -99,7 +99,7 @@ mod tests {
         assert!(
             variables
                 .iter()
-                .map(|(k, v)| (k.as_str(), v.as_str()))
+                .map(|(key, value)| (key.as_str(), value.as_str()))
                 .eq(expected)
         );
     }

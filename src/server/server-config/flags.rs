@@ -248,9 +248,10 @@ pub(crate) fn parse(
                 server,
                 ignored,
             };
-            match check {
-                true => ParsedArgs::Check(flags),
-                false => ParsedArgs::Server(flags),
+            if check {
+                ParsedArgs::Check(flags)
+            } else {
+                ParsedArgs::Server(flags)
             }
         }
         Command::ReleaseManifest => ParsedArgs::ReleaseManifest,

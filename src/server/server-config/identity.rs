@@ -129,10 +129,8 @@ mod tests {
 
     #[test]
     fn client_certificates_use_only_configured_cas() {
-        let (on, skip) = (
-            ("MINIO_IDENTITY_TLS_ENABLE", "on"),
-            ("MINIO_IDENTITY_TLS_SKIP_VERIFY", "on"),
-        );
+        let on = ("MINIO_IDENTITY_TLS_ENABLE", "on");
+        let skip = ("MINIO_IDENTITY_TLS_SKIP_VERIFY", "on");
         let trusted =
             |pairs: &[(&str, &str)]| read_with(pairs).map(|config| config.client_ca_paths);
         assert_eq!(trusted(&[]), Ok(Vec::new()));

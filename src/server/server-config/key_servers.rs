@@ -65,7 +65,8 @@ pub(crate) fn read(
 }
 
 fn vault(vars: &VendorVars) -> Result<Vec<ServerConfig>, Error> {
-    let (endpoints, login) = (vars.endpoints()?, vault_login(vars)?);
+    let endpoints = vars.endpoints()?;
+    let login = vault_login(vars)?;
     let config = |mount| VaultConfig {
         namespace: vars
             .value(&kms_vault::NAMESPACE)
@@ -146,7 +147,8 @@ fn aws(vars: &VendorVars) -> Result<Vec<ServerConfig>, Error> {
     let login = aws_login(vars, &region)?;
     let config = AwsConfig { region, login };
     let server = |service: String| {
-        let (aws, prefix) = (config.clone(), vars.get(&kms_aws::PREFIX)?);
+        let aws = config.clone();
+        let prefix = vars.get(&kms_aws::PREFIX)?;
         let (host, service) = match service.as_str() {
             "kms" => ("kms", Service::AwsKms(aws)),
             "secrets" => ("secretsmanager", Service::AwsSecrets { aws, prefix }),
@@ -370,7 +372,8 @@ mod tests {
                 ("AZURE_AUTHORITY_HOST", authority),
             ];
             let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            let (variables, mut warnings) = (BTreeMap::from(variables), Vec::new());
+            let variables = BTreeMap::from(variables);
+            let mut warnings = Vec::new();
             let vars = Variables::new(&variables, Path::new("/none")).unwrap();
             read(&vars, None, &mut warnings).unwrap();
             assert_eq!(warnings.len(), expected, "{warnings:?}");

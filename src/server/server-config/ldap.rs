@@ -144,7 +144,8 @@ mod tests {
             assert!(!format!("{config:?}").contains("canary"));
             (config.transport, config.port)
         };
-        let (start, plain) = (("SERVER_STARTTLS", "on"), ("SERVER_INSECURE", "on"));
+        let start = ("SERVER_STARTTLS", "on");
+        let plain = ("SERVER_INSECURE", "on");
         assert_eq!(transport(&[]), (LdapTransport::Tls, 636));
         assert_eq!(transport(&[start]), (LdapTransport::StartTls, 389));
         assert_eq!(transport(&[start, plain]), (LdapTransport::StartTls, 389));

@@ -122,9 +122,10 @@ fn parse(url: &str, default_port: u16) -> Result<(NodeAddress, String), String> 
     if !has_port && default_port == 0 {
         return Err("the URL needs a port, because --address has port 0".to_owned());
     }
-    let host_port = match has_port {
-        true => authority.to_owned(),
-        false => format!("{authority}:{default_port}"),
+    let host_port = if has_port {
+        authority.to_owned()
+    } else {
+        format!("{authority}:{default_port}")
     };
     let address = Address::parse(&host_port)
         .filter(|address| address.port > 0 && is_node_host(&address.host));

@@ -57,11 +57,11 @@ pub(crate) fn read(environment: &ValuesByName, stored: &ValuesByName) -> Vec<Tar
             let lookup = |key: &str| {
                 let variable = variable_name(kind, key);
                 let sources = [environment, stored].into_iter();
-                let mut all = sources.flat_map(|it| values(it, &variable));
+                let mut all = sources.flat_map(|source| values(source, &variable));
                 let found = all.find(|(id, _)| id.eq_ignore_ascii_case(&name.id));
                 found.map(|(_, value)| value.clone())
             };
-            if !targets.iter().any(|it| it.name == name) {
+            if !targets.iter().any(|target| target.name == name) {
                 targets.push(TargetSettings::parse(name.clone(), &lookup));
             }
         }

@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn plugin_needs_url_and_policies() {
-        let (url, role) = (("URL", "https://a/b"), ("ROLE_POLICY", "readonly,mine"));
+        let url = ("URL", "https://a/b");
+        let role = ("ROLE_POLICY", "readonly,mine");
         assert_eq!(read_with(&[role]), Ok(None));
         assert_eq!(read_with(&[url, role, ("ENABLE", "off")]), Ok(None));
         let error = read_with(&[url]).unwrap_err();

@@ -47,7 +47,8 @@ impl Config {
         let notify_targets = notify_targets::read(&self.startup_env.vars.to_map(), &stored);
         let vars = self.startup_env.vars.or(stored);
         let (requests_max, queue_timeout) = request_limits(&vars)?;
-        let (mut warnings, mut pools) = (Vec::new(), self.pools.clone());
+        let mut warnings = Vec::new();
+        let mut pools = self.pools.clone();
         let (standard, reduced) = drives::parities(&vars)?;
         for pool in &mut pools {
             let node_drives = drives::node_drives_max(&pool.sets);

@@ -338,7 +338,7 @@ mod tests {
             Variables::new(&variables, dir.path())
                 .unwrap()
                 .check_names()
-                .map_err(|e| e.to_string())
+                .map_err(|error| error.to_string())
         };
         assert_eq!(
             check("SARSEN_VOLUME", "/d"),
@@ -400,10 +400,13 @@ mod tests {
         ]);
         let vars = Variables::new(&variables, Path::new("/nowhere")).unwrap();
         assert_eq!(
-            vars.lookup("REGION").map(|s| s.name),
+            vars.lookup("REGION").map(|setting| setting.name),
             Some("SARSEN_REGION".to_owned())
         );
-        assert_eq!(vars.lookup("DOMAIN").map(|s| s.value), Some("c".to_owned()));
+        assert_eq!(
+            vars.lookup("DOMAIN").map(|setting| setting.value),
+            Some("c".to_owned())
+        );
         assert_eq!(vars.lookup("LOG"), None);
     }
 
@@ -417,8 +420,8 @@ mod tests {
             let variables = map(&[("MINIO_ROOT_USER_FILE", value), ("MINIO_ROOT_USER", "bob")]);
             let vars = Variables::new(&variables, dir.path()).unwrap();
             vars.value_or_file(&general::ROOT_USER)
-                .map(|s| s.map(|s| s.value))
-                .map_err(|e| e.to_string())
+                .map(|s| s.map(|setting| setting.value))
+                .map_err(|error| error.to_string())
         };
         assert_eq!(read("user"), Ok(Some("alice".into())));
         assert_eq!(read(&path), Ok(Some("alice".into())));
@@ -450,13 +453,14 @@ mod tests {
         ]);
         let vars = Variables::new(&variables, dir.path()).unwrap();
         assert_eq!(
-            vars.value(&general::ROOT_USER).map(|s| s.value),
+            vars.value(&general::ROOT_USER)
+                .map(|variable| variable.value),
             Some("file".to_owned())
         );
         std::fs::write(&path, "MINIO_ROOT_USER=file\nnonsense\n").unwrap();
         let error = Variables::new(&variables, dir.path())
             .err()
-            .map(|e| e.to_string());
+            .map(|error| error.to_string());
         assert_eq!(
             error.as_deref(),
             Some("MINIO_CONFIG_ENV_FILE: line 2 is not NAME=VALUE")

@@ -53,7 +53,8 @@ pub async fn keep_blocking_thread_alive() {
 
 /// Reads the host's metrics. The fields that describe the node keep their defaults.
 pub fn host_metrics() -> HostMetrics {
-    let (system, info) = (uname(), sysinfo());
+    let system = uname();
+    let info = sysinfo();
     let text = |text: &CStr| text.to_string_lossy().into_owned();
     // Unavailable values are reported as zero.
     HostMetrics {

@@ -87,9 +87,10 @@ fn rule_headers(rules: &[CorsRule], method: &Method, request: &HeaderMap) -> Opt
         headers: &names,
     };
     let rule = request.find_rule(rules)?;
-    let (origin, credentials) = match rule.allows_any_origin() {
-        true => ("*", ""),
-        false => (request.origin, "true"),
+    let (origin, credentials) = if rule.allows_any_origin() {
+        ("*", "")
+    } else {
+        (request.origin, "true")
     };
     let max_age = rule.max_age_seconds.map(|seconds| seconds.to_string());
     let headers = [

@@ -92,7 +92,8 @@ impl Certificates {
                 extra_certs_dir,
                 password,
             }) => {
-                let (certificate, private_key) = (certificate.clone(), private_key.clone());
+                let certificate = certificate.clone();
+                let private_key = private_key.clone();
                 Source::Files {
                     main: CertPair {
                         certificate,

@@ -137,15 +137,25 @@ impl UsageSnapshot {
         let distributions = all
             .buckets
             .iter()
-            .map(|(id, it)| (*id, drives::to_counters(it).distribution));
+            .map(|(id, totals)| (*id, drives::to_counters(totals).distribution));
         let distributions: BTreeMap<_, _> = distributions.collect();
         let charges: BTreeMap<_, _> = all
             .buckets
             .iter()
-            .map(|(id, it)| (*id, [it.overhead_bytes, it.charged_objects]))
+            .map(|(id, totals)| (*id, [totals.overhead_bytes, totals.charged_objects]))
             .collect();
-        let to_array = |it: BucketTotals| [it.objects, it.versions, it.delete_markers, it.bytes];
-        let buckets = all.buckets.into_iter().map(|(id, it)| (id, to_array(it)));
+        let to_array = |totals: BucketTotals| {
+            [
+                totals.objects,
+                totals.versions,
+                totals.delete_markers,
+                totals.bytes,
+            ]
+        };
+        let buckets = all
+            .buckets
+            .into_iter()
+            .map(|(id, totals)| (id, to_array(totals)));
         Some(Self {
             counted_ms: all.counted_ms,
             until,
@@ -165,13 +175,26 @@ impl UsageSnapshot {
         until: Option<Instant>,
         now: Timestamp,
     ) -> Self {
-        let to_array = |it: &UsageCounters| [it.objects, it.versions, it.delete_markers, it.bytes];
-        let buckets = totals.iter().map(|(id, it)| (*id, to_array(it)));
-        let distributions = totals.iter().map(|(id, it)| (*id, it.distribution));
-        let parts = totals.iter().map(|(id, it)| (*id, it.part_bytes));
+        let to_array = |counters: &UsageCounters| {
+            [
+                counters.objects,
+                counters.versions,
+                counters.delete_markers,
+                counters.bytes,
+            ]
+        };
+        let buckets = totals
+            .iter()
+            .map(|(id, counters)| (*id, to_array(counters)));
+        let distributions = totals
+            .iter()
+            .map(|(id, counters)| (*id, counters.distribution));
+        let parts = totals
+            .iter()
+            .map(|(id, counters)| (*id, counters.part_bytes));
         let charges = totals
             .iter()
-            .map(|(id, it)| (*id, [it.overhead_bytes, it.charged_objects]));
+            .map(|(id, counters)| (*id, [counters.overhead_bytes, counters.charged_objects]));
         let mut next = Self {
             counted_ms: self.counted_ms,
             until: self.until,
@@ -338,7 +361,8 @@ mod tests {
             };
             BTreeMap::from([(1, counters)])
         };
-        let (start, at) = (Instant::now(), Timestamp::from_millis);
+        let start = Instant::now();
+        let at = Timestamp::from_millis;
         let until = |seconds| Some(start + Duration::from_secs(seconds));
         let first = UsageSnapshot::default().with_totals(&totals(5), until(1), at(900));
         let same = first.with_totals(&totals(5), until(2), at(901));

@@ -16,11 +16,13 @@ const PHASE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Audits each change of the CA, and proposes the next phase when that is due. Runs forever.
 pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut audited, mut phase_started) = (node.node_ca.loaded, Instant::now());
+        let mut audited = node.node_ca.loaded;
+        let mut phase_started = Instant::now();
         loop {
             let current = node.node_ca.current();
             if current.version() != audited {
-                (audited, phase_started) = (current.version(), Instant::now());
+                audited = current.version();
+                phase_started = Instant::now();
                 node.sources.sinks.audit.record_ca_change(audited);
             }
             let is_ahead = || current.version() > node.cluster_state.view().node_ca.version();
@@ -54,8 +56,8 @@ fn is_phase_over(node: &LocalNode, version: CaVersion, elapsed: Duration) -> boo
     }
     let lagging = admin_client
         .live_peers()
-        .filter(|it| it.status.node_ca < version.0);
-    let lagging: Vec<String> = lagging.map(|it| it.status.address).collect();
+        .filter(|peer| peer.status.node_ca < version.0);
+    let lagging: Vec<String> = lagging.map(|peer| peer.status.address).collect();
     if is_applied && lagging.is_empty() {
         return true;
     }

@@ -40,7 +40,8 @@ pub fn nominal(node: &LocalNode) -> FaultTolerance {
 /// Returns how many more failures the deployment tolerates now.
 pub fn remaining(node: &LocalNode) -> FaultTolerance {
     let sets = stored_sets(node, DriveHandle::status);
-    let (tolerance, health) = (compute(&sets, &voters(node)), node.health());
+    let tolerance = compute(&sets, &voters(node));
+    let health = node.health();
     let has_raft = health.blocker != Some(WriteBlocker::NoRaftQuorum);
     // Leaseholders keep committing objects without Raft.
     let accepts_objects = health.is_writable()
@@ -67,12 +68,16 @@ pub fn simulate(
     is_failed: &dyn Fn(&DriveHandle) -> bool,
     stops_node: bool,
 ) -> (FaultTolerance, Vec<SetTolerance>) {
-    let status = |handle: &DriveHandle| match is_failed(handle) {
-        true => Status::Offline("assumed failure".into()),
-        false => handle.status(),
+    let status = |handle: &DriveHandle| {
+        if is_failed(handle) {
+            Status::Offline("assumed failure".into())
+        } else {
+            handle.status()
+        }
     };
     let sets = stored_sets(node, status);
-    let (current, simulated) = (remaining(node), compute(&sets, &voters(node)));
+    let current = remaining(node);
+    let simulated = compute(&sets, &voters(node));
     let cluster_state = current.cluster_state.and(simulated.cluster_state);
     // Only Raft can reassign the leases of a stopped node.
     let has_leaseholders = cluster_state.is_some() || !stops_node;
@@ -124,13 +129,13 @@ pub fn layout_warning(node: &LocalNode) -> Option<&'static str> {
 /// Returns the Raft voters. A node that started without its Raft log assumes that all nodes vote.
 fn voters(node: &LocalNode) -> BTreeSet<u64> {
     let voters = node.cluster_state.voters();
-    match voters.is_empty() {
-        true => node
-            .topology
+    if voters.is_empty() {
+        node.topology
             .handles()
             .map(|handle| handle.node().as_u64())
-            .collect(),
-        false => voters,
+            .collect()
+    } else {
+        voters
     }
 }
 
@@ -209,12 +214,12 @@ fn set_statuses(
 
 fn compute(sets: &[SetStatus], voters: &BTreeSet<u64>) -> FaultTolerance {
     let weakest = |tolerance_of: fn(&SetStatus) -> Option<Tolerance>| {
-        let each: Option<Vec<Tolerance>> = sets
+        let per_set: Option<Vec<Tolerance>> = sets
             .iter()
             .filter(|set| set.in_use)
             .map(tolerance_of)
             .collect();
-        each?.into_iter().reduce(|a, b| Tolerance {
+        per_set?.into_iter().reduce(|a, b| Tolerance {
             drives: a.drives.min(b.drives),
             nodes: a.nodes.min(b.nodes),
         })
@@ -325,25 +330,37 @@ mod tests {
     use super::*;
 
     /// Returns drives and nodes for reads, writes and Raft. The first `offline` drives are down.
-    fn tolerance(nodes: u8, each: u8, parity: u8, offline: u8) -> [Option<(usize, usize)>; 3] {
-        let drive = |index: u8| match index < offline {
-            true => (u64::from(index / each), Status::Offline("".into())),
-            false => (u64::from(index / each), Status::Online),
+    fn tolerance(
+        nodes: u8,
+        drives_per_node: u8,
+        parity: u8,
+        offline: u8,
+    ) -> [Option<(usize, usize)>; 3] {
+        let drive = |index: u8| {
+            if index < offline {
+                (
+                    u64::from(index / drives_per_node),
+                    Status::Offline("".into()),
+                )
+            } else {
+                (u64::from(index / drives_per_node), Status::Online)
+            }
         };
         let set = SetStatus {
-            geometry: Geometry::new(nodes * each - parity, parity).unwrap(),
+            geometry: Geometry::new(nodes * drives_per_node - parity, parity).unwrap(),
             pool: 0,
             in_use: true,
             missing_shards: 0,
-            drives: (0..nodes * each).map(drive).collect(),
+            drives: (0..nodes * drives_per_node).map(drive).collect(),
         };
         let all = compute(&[set], &(0..u64::from(nodes).min(7)).collect());
-        [all.read, all.write, all.cluster_state].map(|one| one.map(|one| (one.drives, one.nodes)))
+        [all.read, all.write, all.cluster_state]
+            .map(|tolerance| tolerance.map(|tolerance| (tolerance.drives, tolerance.nodes)))
     }
 
     #[test]
     fn healthy_layouts_are_limited_by_parity_write_quorum_and_raft() {
-        for (nodes, each, parity, expected) in [
+        for (nodes, drives_per_node, parity, expected) in [
             (1, 1, 0, [(0, 0), (0, 0), (0, 0)]),
             (1, 4, 0, [(0, 0), (0, 0), (1, 0)]),
             (1, 4, 2, [(2, 0), (1, 0), (1, 0)]),
@@ -354,9 +371,9 @@ mod tests {
             (16, 1, 4, [(4, 4), (7, 3), (3, 3)]),
         ] {
             assert_eq!(
-                tolerance(nodes, each, parity, 0),
+                tolerance(nodes, drives_per_node, parity, 0),
                 expected.map(Some),
-                "{nodes} x {each}"
+                "{nodes} x {drives_per_node}"
             );
         }
     }

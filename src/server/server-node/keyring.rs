@@ -57,7 +57,8 @@ pub fn spawn_key_tasks(
         store: Arc::clone(&started.store),
         keyring: Arc::clone(keyring),
         fetch_key_setup: Box::new(move |node| {
-            let (admin_client, node) = (admin_client.clone(), NodeId::new(node));
+            let admin_client = admin_client.clone();
+            let node = NodeId::new(node);
             Box::pin(async move {
                 let response = admin_client?
                     .call_with_timeout(node, KeyConfigRequest {}, KEY_SETUP_TIMEOUT)

@@ -150,7 +150,8 @@ impl LocalNode {
     /// Returns local heal counters and the cluster-wide backlog. A scraper may query any node, and
     /// one that just joined has no keys of its own.
     fn heal_metrics(&self, peers: &[Member]) -> HealSnapshot {
-        let (counters, maintenance) = (self.store.counters(), &self.maintenance);
+        let counters = self.store.counters();
+        let maintenance = &self.maintenance;
         let all = peers.iter().map(|peer| peer.status.heal);
         let all: Vec<NodeHealStatus> = all.chain([self.heal_status()]).collect();
         let sum =
@@ -244,7 +245,8 @@ impl LocalNode {
                     },
                 );
             }
-            let (maintenance, scan) = (&self.maintenance, self.scan_progress());
+            let maintenance = &self.maintenance;
+            let scan = self.scan_progress();
             HostMetrics {
                 scrubs: maintenance.scrubs(),
                 objects_scanned: maintenance.scanned_keys() + maintenance.scrubbed_keys(),
@@ -270,14 +272,20 @@ impl LocalNode {
     pub(crate) fn drive_metrics(&self, is_local: bool, peers: &[Member]) -> Vec<DriveSnapshot> {
         let reported = peers.iter().flat_map(|peer| &peer.status.drives);
         let reported: BTreeMap<_, _> = reported
-            .map(|it| ((it.pool, it.set, it.index), (it.total, it.free)))
+            .map(|drive| {
+                (
+                    (drive.pool, drive.set, drive.index),
+                    (drive.total, drive.free),
+                )
+            })
             .collect();
         let handle = |(handle, geometry): (&Arc<DriveHandle>, Geometry)| {
             let stats = handle
                 .local()
                 .map(|local| local.stats())
                 .unwrap_or_default();
-            let (pos, online) = (handle.identity(), is_online(handle));
+            let pos = handle.identity();
+            let online = is_online(handle);
             let reported = reported.get(&(pos.pool, pos.set, pos.drive_index)).copied();
             let (total, free) = reported.unwrap_or((stats.disk_total, stats.disk_free));
             // The capacity of an offline drive is unknown.
@@ -502,7 +510,9 @@ impl MonitoredNode for LocalNode {
                 traffic: client.traffic(),
                 round_trips: client.pings(),
             }),
-            parity: classes.map_or((0, 0), |it| (it.standard.parity(), it.reduced.parity())),
+            parity: classes.map_or((0, 0), |classes| {
+                (classes.standard.parity(), classes.reduced.parity())
+            }),
             keys: self.keyring.health(),
             buckets: state.buckets.len(),
             state_usage: StateUsage::new(&state, &self.cluster_state.limits()),

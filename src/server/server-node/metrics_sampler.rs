@@ -19,7 +19,8 @@ const INTERVAL_MS: u64 = MetricsSample::INTERVAL_SECS * 1000;
 ///
 /// Intervals are aligned to the wall clock, so that the samples of all nodes can be summed.
 pub fn spawn(node: &Arc<LocalNode>, metrics: &Arc<Metrics>) {
-    let (node, metrics) = (Arc::clone(node), Arc::clone(metrics));
+    let node = Arc::clone(node);
+    let metrics = Arc::clone(metrics);
     tokio::spawn(async move {
         let read = || {
             let peers = node.admin_client.as_ref().map(NodeAdminClient::traffic);
@@ -29,7 +30,8 @@ pub fn spawn(node: &Arc<LocalNode>, metrics: &Arc<Metrics>) {
                 peers.unwrap_or_default(),
             )
         };
-        let (mut earlier, mut draining) = (read(), node.draining.clone());
+        let mut earlier = read();
+        let mut draining = node.draining.clone();
         loop {
             let now_ms = clock_ms();
             let elapsed_ms = now_ms % INTERVAL_MS;

@@ -58,7 +58,8 @@ fn estimate_stored_bytes(pool: u16, pools: &Pools, usage: &UsageSnapshot) -> u64
 /// Fails if the remaining pools are known to lack space for it and all other draining pools.
 pub fn check_can_drain(node: &LocalNode, pool: u16) -> BoxFuture<'_, Result<(), String>> {
     Box::pin(async move {
-        let (usage, state) = (node.newest_usage().await, node.cluster_state.view());
+        let usage = node.newest_usage().await;
+        let state = node.cluster_state.view();
         if state.is_abandoned(pool) {
             return Err(CommandError::PoolAbandoned.to_string());
         }
@@ -102,9 +103,10 @@ pub fn check_can_fill(node: &LocalNode, pool: u16) -> Result<(), String> {
     };
     let mut missing = node.topology.nodes();
     for member in admin_client.members().live_members() {
-        match member.status.pools.contains_key(&pool) {
-            true => missing.remove(&member.node),
-            false => missing.insert(member.node),
+        if member.status.pools.contains_key(&pool) {
+            missing.remove(&member.node);
+        } else {
+            missing.insert(member.node);
         };
     }
     missing.first().map_or(Ok(()), |other| {
@@ -210,7 +212,8 @@ impl<'a> MovePolicy<'a> {
             return false;
         };
         let open = |pool: &u16| self.strengths.get(pool).filter(|_| !drained.contains(pool));
-        let is_safe = |pool: &u16| open(pool).is_some_and(|it| !it.is_weaker_than(*source));
+        let is_safe =
+            |pool: &u16| open(pool).is_some_and(|strength| !strength.is_weaker_than(*source));
         let has_no_choice = drained.contains(&from) && !self.strengths.keys().any(is_safe);
         is_safe(&to) || open(&to).is_some() && (has_no_choice || self.pools.requested.contains(&to))
     }
@@ -237,9 +240,10 @@ impl<'a> MovePolicy<'a> {
         let ideal = placement::plan_slot_moves(&pools.slot_owners, &moving, &space_for(&owners));
         let allowed = |(slot, to): (Slot, u16)| {
             let from = pools.slot_owners.get(slot.index()).copied().unwrap_or(0);
-            match self.allows(from, to) {
-                true => Some((slot.number(), to)),
-                false => Some((slot.number(), fallbacks.get_mut(&from)?.next()?)),
+            if self.allows(from, to) {
+                Some((slot.number(), to))
+            } else {
+                Some((slot.number(), fallbacks.get_mut(&from)?.next()?))
             }
         };
         ideal.into_iter().filter_map(allowed).collect()
@@ -298,7 +302,8 @@ async fn reassign_slots(
 ) -> Result<(), ProposeError> {
     let pools = policy.pools;
     reversed.retain(|slot| pools.relocations.contains_key(slot));
-    let (mut slots, balanced) = (moves_to_reverse(pools, capacities, reversed), false);
+    let mut slots = moves_to_reverse(pools, capacities, reversed);
+    let balanced = false;
     slots.retain(|(slot, source)| {
         let owner = pools.slot_owners.get(usize::from(*slot));
         !blocked.contains(source) && owner.is_some_and(|owner| policy.allows(*owner, *source))

@@ -41,7 +41,8 @@ pub fn run(
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut ticks = interval(CHECK_INTERVAL);
-        let (mut scrubs, mut lost) = (0, 0);
+        let mut scrubs = 0;
+        let mut lost = 0;
         loop {
             tokio::select! {
                 changed = rebuilt.changed() => {
@@ -90,7 +91,8 @@ async fn report_lost_files(
     for Identity { pool, set, .. } in affected {
         store.healer().request_full_file_check(pool, set);
         if let Some(admin_client) = admin_client {
-            let (pool, set) = (pool.into(), set.into());
+            let pool = pool.into();
+            let set = set.into();
             admin_client
                 .broadcast(CheckShardFilesRequest { pool, set })
                 .await;
@@ -104,9 +106,10 @@ async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, sto
         return;
     }
     // An active drive must hold the cluster state, which a detached node does not store.
-    let rebuilt = match rebuilding_drives(topology).is_empty() || cluster_state.is_detached() {
-        true => Vec::new(),
-        false => store.healer().verified_drives().await,
+    let rebuilt = if rebuilding_drives(topology).is_empty() || cluster_state.is_detached() {
+        Vec::new()
+    } else {
+        store.healer().verified_drives().await
     };
     readmit(topology, cluster_state, store).await;
     let is_rebuilt = |drive: &&Arc<LocalDrive>| {
@@ -125,7 +128,8 @@ pub(crate) fn scan_progress(
     stats: &MaintenanceStats,
     admin_client: Option<&NodeAdminClient>,
 ) -> ScanProgress {
-    let (scanned, drives) = (stats.scan_progress(), all_drives(topology, admin_client));
+    let scanned = stats.scan_progress();
+    let drives = all_drives(topology, admin_client);
     // Scans repeat while any drive is rebuilding, even after this node's share is complete.
     // That does not apply to a drive that was only offline.
     let is_rebuilding = drives.iter().any(|drive| drive.state == "joining");
@@ -208,9 +212,10 @@ fn log_progress(
         return;
     }
     let progress = scan_progress(topology, store, stats, admin_client);
-    let message = match drives.is_empty() {
-        true => "heal scan progress on this node",
-        false => "drive rebuild progress on this node",
+    let message = if drives.is_empty() {
+        "heal scan progress on this node"
+    } else {
+        "drive rebuild progress on this node"
     };
     tracing::info!(
         ?drives,

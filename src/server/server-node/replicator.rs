@@ -44,7 +44,8 @@ pub fn new_replicator(
                 };
                 let responses = client.broadcast(ReplicationReportRequest { bucket }).await;
                 let documents = responses.into_iter().filter_map(|(_, result)| result.ok());
-                let reports = documents.filter_map(|it| serde_json::from_slice(&it.json).ok());
+                let reports =
+                    documents.filter_map(|document| serde_json::from_slice(&document.json).ok());
                 reports.collect()
             })
         }),

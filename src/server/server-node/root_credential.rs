@@ -20,9 +20,10 @@ pub fn watch(node: Arc<LocalNode>, mut previous: Option<Credential>) -> BoxFutur
             if let (Some(old), Some(new)) = (&previous, &state.root)
                 && old != new
             {
-                let source = match state.revoked_roots.contains(old) {
-                    true => "admin-api",
-                    false => "environment",
+                let source = if state.revoked_roots.contains(old) {
+                    "admin-api"
+                } else {
+                    "environment"
                 };
                 report_change(&node, &state, &new.access_key, source);
             }

@@ -106,7 +106,8 @@ impl StatusLog {
 
     fn update_peer_faults(&mut self, live: &[Member]) {
         for Member { status, .. } in live {
-            let (peer, reason) = (&status.address, status.faults.join("; "));
+            let peer = &status.address;
+            let reason = status.faults.join("; ");
             if !reason.is_empty() && self.faulty_peers.insert(peer.clone()) {
                 tracing::warn!(peer, reason, "peer fails its self-check");
             } else if reason.is_empty() && status.ready && self.faulty_peers.remove(peer) {

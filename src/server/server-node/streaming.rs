@@ -129,25 +129,24 @@ impl EventSources {
                 })
             }
         };
-        let (node_info, is_trace) = (
-            self.node_info.clone(),
-            matches!(filter, StreamRequest::Trace { .. }),
-        );
+        let node_info = self.node_info.clone();
+        let is_trace = matches!(filter, StreamRequest::Trace { .. });
         let events = events.map(move |received| match received {
             BroadcastItem::Event(event) => event,
             BroadcastItem::Missed(count) => {
                 let reason = format!(
                     "dropped {count} events of this node because the client read too slowly"
                 );
-                match is_trace {
-                    true => json_line(&node_info.notice(&reason)),
-                    false => json_line(&LogEntry {
+                if is_trace {
+                    json_line(&node_info.notice(&reason))
+                } else {
+                    json_line(&LogEntry {
                         node: node_info.node.clone(),
                         level: "WARN".to_owned(),
                         message: reason.clone(),
                         console_msg: reason,
                         ..LogEntry::default()
-                    }),
+                    })
                 }
             }
         });
@@ -161,19 +160,21 @@ impl EventSources {
         kinds: &BTreeSet<TraceKind>,
     ) -> BoxStream<'static, BroadcastItem<Bytes>> {
         let any = |some: &[TraceKind]| some.iter().any(|kind| kinds.contains(kind));
-        let (wanted, node) = (filter.clone(), self.node_info.node.clone());
+        let wanted = filter.clone();
+        let node = self.node_info.node.clone();
         let render = move |event: &TraceEvent| {
             matches_filter(&wanted, event.kind, event.outcome.is_err(), event.duration)
                 .then(|| json_line(&event.to_trace(&node)))
         };
         let mut all = Vec::new();
         if any(&[TraceKind::S3, TraceKind::Internal]) {
-            let (filter, node_info) = (filter.clone(), self.node_info.clone());
+            let filter = filter.clone();
+            let node_info = self.node_info.clone();
             all.push(event_stream(
                 (Vec::new(), self.sinks.trace.subscribe()),
-                move |it| {
-                    matches_filter(&filter, it.kind(), it.has_failed(), it.duration())
-                        .then(|| json_line(&it.to_trace(&node_info)))
+                move |event| {
+                    matches_filter(&filter, event.kind(), event.has_failed(), event.duration())
+                        .then(|| json_line(&event.to_trace(&node_info)))
                 },
             ));
         }
@@ -226,7 +227,8 @@ impl EventSources {
                 Arc::clone(&remote.feed)
             };
             let mut feed = feed.lock().await;
-            let (mut batch, mut wait) = (Vec::new(), LONG_POLL_TIMEOUT);
+            let mut batch = Vec::new();
+            let mut wait = LONG_POLL_TIMEOUT;
             let len_max = match filter {
                 StreamRequest::Listen(_) => LISTEN_BATCH_LEN,
                 _ => BATCH_LEN,
@@ -302,7 +304,9 @@ pub fn stream_events(
     let peers =
         peers.filter(|(node, address)| **node != admin_client.node_id() && is_wanted(address));
     for (node, _) in peers {
-        let (node, admin_client, sender) = (*node, admin_client.clone(), sender.clone());
+        let node = *node;
+        let admin_client = admin_client.clone();
+        let sender = sender.clone();
         let request = PollEventsRequest {
             feed_id,
             filter: filter.to_proto(),

@@ -87,7 +87,8 @@ mod tests {
     async fn slow_subscriber_receives_count_of_missed_events() {
         let broadcaster = Broadcaster::new();
         assert!(!broadcaster.has_subscribers());
-        let (mut slow, mut quick) = (broadcaster.subscribe(), broadcaster.subscribe());
+        let mut slow = broadcaster.subscribe();
+        let mut quick = broadcaster.subscribe();
         for event in 0..LAG_MAX + 3 {
             broadcaster.publish(event);
             assert_eq!(quick.next().await, BroadcastItem::Event(event));

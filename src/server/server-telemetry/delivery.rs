@@ -99,12 +99,14 @@ impl Outbox {
         sender: Arc<WebhookSender>,
         default_queue: &DiskQueue,
     ) -> io::Result<Self> {
-        let (name, mut disk_queue) = (&webhook.name, default_queue.clone());
+        let name = &webhook.name;
+        let mut disk_queue = default_queue.clone();
         if let Some(directory) = &webhook.queue_dir {
             std::fs::create_dir_all(directory.join(name))?;
             disk_queue = default_queue.with_dirs(vec![directory.clone()]);
         }
-        let (target, queued_max) = (Target::Webhook(sender), webhook.queue_size as u64);
+        let target = Target::Webhook(sender);
+        let queued_max = webhook.queue_size as u64;
         Ok(Self::open(
             name,
             target,
@@ -186,7 +188,8 @@ impl Outbox {
         let previous = last.map(|hash| hash.to_hex()).unwrap_or_default();
         let record = Bytes::from(format!(r#"{{"previous":"{previous}",{fields}"#));
         *last = Some(blake3::hash(&record));
-        let (counters, len) = (&self.counters, record.len() as u64);
+        let counters = &self.counters;
+        let len = record.len() as u64;
         counters.total.fetch_add(1, Ordering::Relaxed);
         let queued = counters.queued.fetch_add(1, Ordering::Relaxed);
         let memory = counters.memory_bytes.fetch_add(len, Ordering::Relaxed);
@@ -279,8 +282,11 @@ async fn deliver_loop(
 ) {
     let mut batches = Vec::new();
     while queued.recv_many(&mut batches, CONCURRENT_SENDS).await > 0 {
-        let (mut records, mut files) = (Vec::<Bytes>::new(), Vec::<BatchFile>::new());
-        let (mut record_count, mut memory, mut disk) = (0_u64, 0_u64, 0_u64);
+        let mut records = Vec::<Bytes>::new();
+        let mut files = Vec::<BatchFile>::new();
+        let mut record_count = 0_u64;
+        let mut memory = 0_u64;
+        let mut disk = 0_u64;
         for batch in std::mem::take(&mut batches) {
             match batch {
                 Batch::Memory(buffered) => {

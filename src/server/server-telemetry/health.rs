@@ -132,9 +132,10 @@ impl SetHealth {
             healing: self.healing.saturating_sub(self.local_healing),
             read_only: self.read_only.saturating_sub(self.local_read_only),
             // A set that is already full must allow the rolling restart that adds capacity.
-            full: match self.is_writable() {
-                true => self.full.saturating_sub(self.local_full),
-                false => 0,
+            full: if self.is_writable() {
+                self.full.saturating_sub(self.local_full)
+            } else {
+                0
             },
             ..*self
         };
@@ -236,9 +237,12 @@ impl HealthView {
 
     /// Returns why some or all writes fail, if they do.
     pub fn write_blocker(&self) -> Option<WriteBlocker> {
-        let cause = |set: &SetHealth| match (SetHealth { full: 0, ..*set }).is_writable() {
-            true => WriteBlocker::DrivesFull,
-            false => WriteBlocker::NoWriteQuorum,
+        let cause = |set: &SetHealth| {
+            if (SetHealth { full: 0, ..*set }).is_writable() {
+                WriteBlocker::DrivesFull
+            } else {
+                WriteBlocker::NoWriteQuorum
+            }
         };
         let sets = self.sets.iter().find(|set| !set.is_writable()).map(cause);
         let leases = (self.raft_margin == RaftMargin::Lost).then_some(WriteBlocker::NoRaftQuorum);

@@ -109,7 +109,8 @@ impl LogLine {
 
     /// Formats the line as a MinIO log entry. `mc` prints only entries that have a deployment ID.
     pub fn to_log_entry(&self, node_info: &NodeContext) -> LogEntry {
-        let (time, level) = (iso8601(self.time), self.level.as_str());
+        let time = iso8601(self.time);
+        let level = self.level.as_str();
         LogEntry {
             deploymentid: Some(node_info.deployment.clone()),
             node: node_info.node.clone(),

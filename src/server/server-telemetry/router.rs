@@ -172,10 +172,12 @@ impl<N: MonitoredNode, S: Service> Service for Router<N, S> {
             self.metrics
                 .record_request(operation, response.status().as_u16(), started.elapsed());
             let info = response.extensions().get::<RequestInfo>();
-            if info.and_then(|it| it.error_code) == Some(ErrorCode::RequestTimeTooSkewed.as_str()) {
+            if info.and_then(|info| info.error_code)
+                == Some(ErrorCode::RequestTimeTooSkewed.as_str())
+            {
                 self.metrics.skewed.inc();
             }
-            if let Some(name) = info.and_then(|it| it.extension) {
+            if let Some(name) = info.and_then(|info| info.extension) {
                 self.metrics.extensions.with_label_values(&[name]).inc();
             }
         }
@@ -267,7 +269,10 @@ mod tests {
         }
 
         fn metrics_snapshot(&self) -> MetricsSnapshot {
-            let (drives, buckets, slots_moving, heal) = (Vec::new(), 0, 0, HealSnapshot::default());
+            let drives = Vec::new();
+            let buckets = 0;
+            let slots_moving = 0;
+            let heal = HealSnapshot::default();
             MetricsSnapshot {
                 remote_drives: Vec::new(),
                 nodes: (1, 1),

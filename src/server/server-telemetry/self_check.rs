@@ -92,20 +92,26 @@ mod tests {
                 .find(|(_, fault)| fault.is_some());
             (failed.map(|(name, _)| name), check.is_ready())
         };
-        assert_eq!(outcome(|it| it.clock_skew_ms = 29_000), (None, true));
+        assert_eq!(outcome(|check| check.clock_skew_ms = 29_000), (None, true));
         assert_eq!(
-            outcome(|it| it.clock_skew_ms = 60_000),
+            outcome(|check| check.clock_skew_ms = 60_000),
             (Some("clock"), true)
         );
         assert_eq!(
-            outcome(|it| it.clock_skew_ms = -901_000),
+            outcome(|check| check.clock_skew_ms = -901_000),
             (Some("clock"), false)
         );
         assert_eq!(
-            outcome(|it| it.is_isolated = true),
+            outcome(|check| check.is_isolated = true),
             (Some("reachability"), false)
         );
-        assert_eq!(outcome(|it| it.is_log_blocked = true), (Some("log"), true));
-        assert_eq!(outcome(|it| it.sync_time = SLOW_SYNC), (Some("sync"), true));
+        assert_eq!(
+            outcome(|check| check.is_log_blocked = true),
+            (Some("log"), true)
+        );
+        assert_eq!(
+            outcome(|check| check.sync_time = SLOW_SYNC),
+            (Some("sync"), true)
+        );
     }
 }

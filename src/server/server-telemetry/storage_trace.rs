@@ -54,7 +54,7 @@ impl TraceEvent {
         let is_healthy = visit
             .result
             .as_ref()
-            .is_ok_and(|it| it.clean && it.repaired == 0);
+            .is_ok_and(|report| report.clean && report.repaired == 0);
         let bucket = state.buckets.by_id(visit.record_key.bucket());
         let key = String::from_utf8_lossy(visit.record_key.key());
         Self {
@@ -72,15 +72,16 @@ impl TraceEvent {
             time: Timestamp::from_millis(clock_ms()),
             duration: visit.duration,
             outcome: match visit.result {
-                Ok(it) if it.lost > 0 => {
-                    Err(format!("{} of {} versions are lost", it.lost, it.versions))
+                Ok(report) if report.lost > 0 => Err(format!(
+                    "{} of {} versions are lost",
+                    report.lost, report.versions
+                )),
+                Ok(report) if report.undecidable > 0 => {
+                    Err(format!("{} versions are undecidable", report.undecidable))
                 }
-                Ok(it) if it.undecidable > 0 => {
-                    Err(format!("{} versions are undecidable", it.undecidable))
-                }
-                Ok(it) => Ok(format!(
+                Ok(report) => Ok(format!(
                     "{} of {} versions healthy, {} copies written",
-                    it.healthy, it.versions, it.repaired
+                    report.healthy, report.versions, report.repaired
                 )),
                 Err(error) => Err(error.to_string()),
             },
@@ -126,7 +127,8 @@ impl DriveTracer {
         started: Instant,
         reply: DriveFuture<T>,
     ) -> DriveFuture<T> {
-        let (Self { events, drive }, time) = (self.clone(), Timestamp::from_millis(clock_ms()));
+        let Self { events, drive } = self.clone();
+        let time = Timestamp::from_millis(clock_ms());
         Box::pin(async move {
             let response = reply.await;
             let outcome = response

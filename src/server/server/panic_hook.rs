@@ -38,7 +38,8 @@ mod tests {
 
     #[tokio::test]
     async fn panic_stops_the_node_unless_a_request_handler_catches_it() {
-        let (control, default_hook) = (Arc::<ServiceControl>::default(), std::panic::take_hook());
+        let control = Arc::<ServiceControl>::default();
+        let default_hook = std::panic::take_hook();
         install(Arc::clone(&control), Arc::default());
         let _ = tokio::spawn(contain(async { panic!("in a request") })).await;
         let after_request = control.wait_aborted().now_or_never();

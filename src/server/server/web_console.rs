@@ -56,7 +56,10 @@ impl ConsoleListener {
         };
         if let Some(address) = &config.console.address {
             let listeners = process.listen("console", address).await?;
-            console.addresses = listeners.iter().flat_map(|it| it.local_addr()).collect();
+            console.addresses = listeners
+                .iter()
+                .flat_map(|listener| listener.local_addr())
+                .collect();
             let server = server.with_service(console.gate.clone());
             tokio::spawn(server.serve(listeners, stop.clone()));
         }
@@ -71,7 +74,8 @@ impl ConsoleListener {
         metrics: Arc<Metrics>,
         api: S,
     ) -> BrowserSupport<Arc<S>> {
-        let (api, port) = (Arc::new(api), self.addresses.first().map(SocketAddr::port));
+        let api = Arc::new(api);
+        let port = self.addresses.first().map(SocketAddr::port);
         if port.is_some() {
             let backend: Arc<dyn Backend> = Arc::new(NodeBackend {
                 api: Arc::clone(&api),

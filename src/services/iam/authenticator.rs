@@ -88,13 +88,14 @@ impl AuthenticatedRequest {
     ///
     /// `InvalidRequest` if the request was signed with SigV2.
     pub fn require_sigv4(self) -> Result<Self, S3Error> {
-        match self
+        if self
             .verified
             .as_ref()
             .is_some_and(VerifiedSignature::is_version_2)
         {
-            true => Err(map_auth_error(&auth::Error::UnsupportedMechanism)),
-            false => Ok(self),
+            Err(map_auth_error(&auth::Error::UnsupportedMechanism))
+        } else {
+            Ok(self)
         }
     }
 
@@ -329,7 +330,8 @@ impl Iam {
                 return Err(map_auth_error(&auth::Error::ExpiredToken));
             }
             Some(session) => {
-                let (session, secret) = (session.clone(), before.secret.clone());
+                let session = session.clone();
+                let secret = before.secret.clone();
                 let current =
                     AccessKeyOwner::for_session(session, secret, before.token_key_id, state);
                 Arc::new(current.ok_or(ErrorCode::InvalidTokenId)?)
@@ -445,9 +447,10 @@ impl Iam {
             let (session, secret) = key
                 .verify(token, now)
                 .map_err(|error| map_auth_error(&error))?;
-            match session.access_key == claimed.as_str() {
-                true => Ok(AccessKeyOwner::for_session(session, secret, id, state).map(Arc::new)),
-                false => Err(ErrorCode::InvalidTokenId.into()),
+            if session.access_key == claimed.as_str() {
+                Ok(AccessKeyOwner::for_session(session, secret, id, state).map(Arc::new))
+            } else {
+                Err(ErrorCode::InvalidTokenId.into())
             }
         };
         let found = self.find_with_barrier(find).await?;

@@ -44,7 +44,7 @@ impl Guardrails {
     /// `InvalidRequest` if it exceeds the maximum.
     pub fn check_default_retention(self, config: ObjectLockConfig) -> Result<(), S3Error> {
         match (
-            config.default_retention.map(|it| it.period),
+            config.default_retention.map(|retention| retention.period),
             self.max_retention,
         ) {
             (Some(period), Some(max)) if !period.fits_in(max) => {
@@ -69,11 +69,11 @@ impl Guardrails {
         text: &str,
     ) -> Result<(), S3Error> {
         let bucket = state.buckets.get(name.as_str());
-        let block = bucket.and_then(|it| it.public_access_block);
+        let block = bucket.and_then(|bucket| bucket.public_access_block);
         let message = if self.blocks_public_access {
             "The policy is public, and this deployment blocks public access. Restrict the policy, \
              or ask an administrator to turn off `limits block_public_access`."
-        } else if block.is_some_and(|it| it.block_public_policy) {
+        } else if block.is_some_and(|block| block.block_public_policy) {
             "The policy is public, and the bucket's public access block has BlockPublicPolicy on. \
              Restrict the policy or change the block."
         } else {
@@ -98,8 +98,8 @@ impl Guardrails {
     /// Returns whether a public policy of this bucket must grant nothing to anonymous callers.
     pub(crate) fn restricts_public_policy(self, state: &State, name: &BucketName) -> bool {
         let bucket = state.buckets.get(name.as_str());
-        let block = bucket.and_then(|it| it.public_access_block);
-        self.blocks_public_access || block.is_some_and(|it| it.restrict_public_buckets)
+        let block = bucket.and_then(|bucket| bucket.public_access_block);
+        self.blocks_public_access || block.is_some_and(|block| block.restrict_public_buckets)
     }
 }
 

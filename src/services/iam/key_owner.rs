@@ -146,9 +146,10 @@ impl AccessKeyOwner {
         state: &State,
         look_up: impl FnOnce() -> AttachedPolicies,
     ) -> AttachedPolicies {
-        match self.version == state.identities.change_token() {
-            true => self.policies.get_or_init(look_up).clone(),
-            false => look_up(),
+        if self.version == state.identities.change_token() {
+            self.policies.get_or_init(look_up).clone()
+        } else {
+            look_up()
         }
     }
 

@@ -36,7 +36,8 @@ impl PauseDetector {
     /// Records that the process is running, and returns when the last pause ended, which may be
     /// now.
     pub(crate) fn tick(&self) -> Option<Instant> {
-        let (mut state, now) = (self.0.lock(), Instant::now());
+        let mut state = self.0.lock();
+        let now = Instant::now();
         if now.duration_since(state.last_tick?) > PAUSE_THRESHOLD {
             state.resumed_at = Some(now);
         }

@@ -136,7 +136,8 @@ impl RequestContext {
             Some(name) => Some(AccessKeyOwner::for_simulation(name, state)?),
             None => None,
         };
-        let (cache, credential) = (Arc::clone(&self.policies), name.zip(key_owner.as_ref()));
+        let cache = Arc::clone(&self.policies);
+        let credential = name.zip(key_owner.as_ref());
         Some(AccessSimulator::new(state, cache, credential, context, now))
     }
 
@@ -316,9 +317,10 @@ impl RequestContext {
         self.yield_if_busy().await;
         let overruns = self.context.overruns();
         let result = decisions();
-        match self.context.overruns() == overruns || bucket.policy.is_some() {
-            true => Ok(result),
-            false => Err(over_budget()),
+        if self.context.overruns() == overruns || bucket.policy.is_some() {
+            Ok(result)
+        } else {
+            Err(over_budget())
         }
     }
 
@@ -371,7 +373,8 @@ impl RequestContext {
         resource: &Resource,
         extra: &ConditionValues,
     ) -> Result<(), S3Error> {
-        let (user, mut context) = (self.identity.user(), self.context.clone());
+        let user = self.identity.user();
+        let mut context = self.context.clone();
         context.extend(extra);
         let mut policies = policy_set
             .user
@@ -379,9 +382,12 @@ impl RequestContext {
             .chain(&policy_set.inline)
             .chain(&policy_set.bucket);
         let denies = |policy: &Arc<auth::Policy>| policy.denies(user, action, resource, &context);
-        self.decide(|| match policies.any(denies) {
-            true => Err(Denied::ByPolicy),
-            false => Ok(()),
+        self.decide(|| {
+            if policies.any(denies) {
+                Err(Denied::ByPolicy)
+            } else {
+                Ok(())
+            }
         })
     }
 

@@ -72,7 +72,8 @@ mod tests {
             revoke_type: None,
             claims: BTreeMap::new(),
         };
-        let (registry, at) = (SessionRegistry::default(), Timestamp::from_millis);
+        let registry = SessionRegistry::default();
+        let at = Timestamp::from_millis;
         for number in 0..=SESSIONS_MAX as u64 {
             registry.record(&session("used"), at(number));
             registry.record(&session(&number.to_string()), at(number));

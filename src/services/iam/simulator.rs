@@ -188,12 +188,13 @@ impl AccessSimulator {
     }
 
     fn set_bucket_policy(&mut self, policy: Option<AppliedPolicy>) {
-        self.policies.retain(|it| it.source != PolicySource::Bucket);
+        self.policies
+            .retain(|applied| applied.source != PolicySource::Bucket);
         let is_public = || {
             policy
                 .iter()
-                .flat_map(|it| &it.parsed)
-                .any(|it| it.is_public())
+                .flat_map(|applied| &applied.parsed)
+                .any(|parsed| parsed.is_public())
         };
         let is_restricted = self.owner.is_none() && self.restricts_public_policy && is_public();
         if self.owner != Some(Owner::Root) && !is_restricted {
@@ -209,10 +210,10 @@ impl AccessSimulator {
     /// Fails if the draft does not parse.
     pub fn apply_identity_draft(&mut self, name: &str, text: &str) -> Result<(), MalformedPolicy> {
         let parsed = Policy::parse_for_identity(text)?;
-        let position = self.policies.iter().position(|it| {
-            it.name == name
+        let position = self.policies.iter().position(|applied| {
+            applied.name == name
                 && matches!(
-                    it.source,
+                    applied.source,
                     PolicySource::Identity | PolicySource::DisabledGroup
                 )
         });
@@ -249,7 +250,8 @@ impl AccessSimulator {
         resource: &Resource,
         context: &ConditionValues,
     ) -> bool {
-        let (mut policy_set, mut attached) = (PolicySet::default(), Vec::new());
+        let mut policy_set = PolicySet::default();
+        let mut attached = Vec::new();
         for applied in &self.policies {
             let Some(policy) = applied.parsed.clone() else {
                 return false;

@@ -205,9 +205,10 @@ impl Keyring {
                     .decrypt(master, &generated.wrapped, &context)
                     .await,
             )?;
-            match decrypted == generated.key {
-                true => Ok(()),
-                false => Err(Error::WrongKey(master.to_owned())),
+            if decrypted == generated.key {
+                Ok(())
+            } else {
+                Err(Error::WrongKey(master.to_owned()))
             }
         };
         let result = round_trip.await;
@@ -271,7 +272,8 @@ impl Keyring {
 
     fn record_probe(&self, last_error: Option<Error>) {
         let before = std::mem::replace(&mut self.health.lock().last_error, last_error.clone());
-        let (source, key) = (self.active.kind(), self.active.default_key());
+        let source = self.active.kind();
+        let key = self.active.default_key();
         match last_error {
             _ if before == last_error => {}
             None => tracing::info!(source, key, "default master key is available again"),

@@ -115,9 +115,10 @@ fn end_deletion(name: &str, id: BucketId, empty: bool, since: u64) -> Command {
 }
 
 async fn check_empty(store: &Store, bucket: BucketId) -> Result<(), DeleteBucketError> {
-    match is_bucket_empty(store, bucket).await? {
-        true => Ok(()),
-        false => Err(DeleteBucketError::NotEmpty),
+    if is_bucket_empty(store, bucket).await? {
+        Ok(())
+    } else {
+        Err(DeleteBucketError::NotEmpty)
     }
 }
 
@@ -247,7 +248,10 @@ impl BucketStateSource for ClusterBucketState {
     /// Each recovery starts a new generation.
     fn predates_recovery(&self, id: BucketId) -> bool {
         let state = self.cluster_state.view();
-        let created = state.buckets.by_id(id).map(|(_, it)| it.created_epoch());
+        let created = state
+            .buckets
+            .by_id(id)
+            .map(|(_, bucket)| bucket.created_epoch());
         created.unwrap_or_default().generation() < state.generation
     }
 

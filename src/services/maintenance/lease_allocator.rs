@@ -26,7 +26,8 @@ pub async fn run_lease_allocator(
 ) {
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut live, mut stable_since) = (Vec::new(), Instant::now());
+    let mut live = Vec::new();
+    let mut stable_since = Instant::now();
     loop {
         tokio::select! {
             _ = ticks.tick() => {}
@@ -34,7 +35,8 @@ pub async fn run_lease_allocator(
         }
         let current = serving();
         if current != live {
-            (live, stable_since) = (current, Instant::now());
+            live = current;
+            stable_since = Instant::now();
         }
         if !cluster_state.is_leader() || live.is_empty() {
             continue;

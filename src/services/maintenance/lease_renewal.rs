@@ -55,7 +55,8 @@ async fn renew_for_backlog(cluster_state: &ClusterState, store: &Store, stats: &
     let mut backlog = TombstoneBacklog::new(0, Instant::now());
     loop {
         sleep(POLL_INTERVAL).await;
-        let (written, now) = (store.counters().tombstones(), Instant::now());
+        let written = store.counters().tombstones();
+        let now = Instant::now();
         // Collection needs all drives, and a renewal would invalidate a running heal scan.
         let is_degraded = store.healer().is_degraded();
         if backlog.is_due(written, stats.last_scan_keys(), is_degraded, now)

@@ -110,10 +110,8 @@ impl Outcome {
 /// Returns an error message if a node's key configuration differs from the job's.
 fn find_key_mismatch(job: &RewrapJob, setups: &[(String, Option<String>)]) -> Option<String> {
     setups.iter().find_map(|(node, setup)| {
-        let (expected, actual) = (
-            &job.key_config,
-            setup.as_ref().filter(|it| **it != job.key_config)?,
-        );
+        let expected = &job.key_config;
+        let actual = setup.as_ref().filter(|setup| **setup != job.key_config)?;
         Some(format!(
             "the job was started with the keys {expected}, but {node} has {actual}"
         ))
@@ -138,7 +136,7 @@ pub fn fail_mismatched_rewraps<'a>(
     keyring: &'a Keyring,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        let node = Some(cluster_state.address()).filter(|it| !it.is_empty());
+        let node = Some(cluster_state.address()).filter(|address| !address.is_empty());
         let node = node.unwrap_or("this node").to_owned();
         let local_setup = [(node, Some(keyring.source().config_id()))];
         loop {
@@ -315,7 +313,11 @@ impl Rewrapper {
             .healer()
             .damaged_versions(bucket, &key, HealDepth::Records)
             .await;
-        damaged.is_ok_and(|damaged| damaged.iter().any(|it| it.header.version == version))
+        damaged.is_ok_and(|damaged| {
+            damaged
+                .iter()
+                .any(|damaged| damaged.header.version == version)
+        })
     }
 
     async fn rewrap(
@@ -326,10 +328,8 @@ impl Rewrapper {
         item: RewrapItem,
         outcome: &mut Outcome,
     ) -> Result<(), Error> {
-        let (store, key) = (
-            &self.store,
-            ObjectKey::parse(key).map_err(store::Error::from)?,
-        );
+        let store = &self.store;
+        let key = ObjectKey::parse(key).map_err(store::Error::from)?;
         let (header, metadata) = match item {
             RewrapItem::Version(version) => {
                 let found = store.find(bucket, &key, Some(version)).await?;
@@ -393,7 +393,9 @@ impl Rewrapper {
             .as_deref()
             .map(Envelope::from_bytes)
             .transpose()?;
-        outcome.key = envelope.as_ref().and_then(|it| it.kind().key().cloned());
+        outcome.key = envelope
+            .as_ref()
+            .and_then(|envelope| envelope.kind().key().cloned());
         let (Some(envelope), Some(old_key)) = (envelope, &outcome.key) else {
             return Ok(None);
         };

@@ -54,9 +54,10 @@ impl StoreSync {
             if self.leases.get(usize::from(slot)) == Some(lease) || lease.node == 0 {
                 continue;
             }
-            match self.is_local(lease) {
-                true => store.grant(Slot::new(slot), lease.epoch()),
-                false => store.observe_remote_grant(Slot::new(slot), lease.epoch()),
+            if self.is_local(lease) {
+                store.grant(Slot::new(slot), lease.epoch());
+            } else {
+                store.observe_remote_grant(Slot::new(slot), lease.epoch());
             }
         }
         self.leases.clone_from(&state.leases);

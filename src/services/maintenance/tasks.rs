@@ -230,7 +230,8 @@ mod tests {
     async fn corrupt_shard(store: &Store, drive: &MemoryDrive, name: &str) {
         let key = ObjectKey::parse(name).unwrap();
         let found = store.find(BucketId::from_u64(1), &key, None).await.unwrap();
-        let (header, record_key) = (found.header, RecordKey::object(BucketId::from_u64(1), &key));
+        let header = found.header;
+        let record_key = RecordKey::object(BucketId::from_u64(1), &key);
         let flipped = drive.corrupt_inline(&record_key, header.created_seq, header.seq, 40);
         assert!(flipped || drive.corrupt_shard(header.data_id, 40));
     }
@@ -399,7 +400,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn heal_job_reaches_last_key() {
         let drives = memory_drives();
-        let (store, bucket) = (store(&drives, 1), BucketId::from_u64(1));
+        let store = store(&drives, 1);
+        let bucket = BucketId::from_u64(1);
         for number in 0..=1_000 {
             put(&store, &format!("{number:04}"), 900).await;
         }
@@ -468,7 +470,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn aborts_expired_uploads() {
         let store = store(&memory_drives(), 1);
-        let (bucket, key) = (BucketId::from_u64(1), ObjectKey::parse("k").unwrap());
+        let bucket = BucketId::from_u64(1);
+        let key = ObjectKey::parse("k").unwrap();
         let new = |now| store::NewUpload {
             metadata: ObjectMetadata::default(),
             class: StorageClass::Standard,
@@ -513,7 +516,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn does_not_expire_uploads_while_clock_is_skewed() {
         let store = store(&memory_drives(), 1);
-        let (bucket, key) = (BucketId::from_u64(1), ObjectKey::parse("k").unwrap());
+        let bucket = BucketId::from_u64(1);
+        let key = ObjectKey::parse("k").unwrap();
         let new = store::NewUpload {
             metadata: ObjectMetadata::default(),
             class: StorageClass::Standard,
@@ -539,10 +543,8 @@ mod tests {
         for number in 0..20 {
             put(&store, &format!("{number}"), 900).await;
         }
-        let (deployment, key) = (
-            DeploymentId::from_bytes([1; 16]),
-            ObjectKey::parse("0").unwrap(),
-        );
+        let deployment = DeploymentId::from_bytes([1; 16]);
+        let key = ObjectKey::parse("0").unwrap();
         let remote = placement::locate(deployment, BucketId::from_u64(1), &key).slot;
         store.observe_remote_grant(remote, Epoch::new(0, 2));
         let maintenance = Maintenance::start(Arc::clone(&store), test_config());

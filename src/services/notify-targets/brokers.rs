@@ -153,7 +153,8 @@ impl Broker {
         }
         match self.publish_on(state.connection.take(), window).await {
             Ok((connection, outcomes)) => {
-                (state.connection, state.failure) = (Some(connection), None);
+                state.connection = Some(connection);
+                state.failure = None;
                 Ok(outcomes)
             }
             Err(error) => {

@@ -84,14 +84,16 @@ pub(crate) async fn send_in_order(transport: &dyn Transport, batch: &[Message]) 
     let mut outcomes = Vec::with_capacity(batch.len());
     let mut blocked: HashMap<&str, Outcome> = HashMap::new();
     while outcomes.len() < batch.len() {
-        let (rest, mut keys) = (batch[outcomes.len()..].iter(), HashSet::new());
+        let rest = batch[outcomes.len()..].iter();
+        let mut keys = HashSet::new();
         let next = rest.take_while(|message| keys.insert(message.key.as_str()));
         let next: Vec<&Message> = next.take(WINDOW_LEN_MAX).collect();
         let mut window = next.clone();
         window.retain(|message| !blocked.contains_key(message.key.as_str()));
-        let sent = match window.is_empty() {
-            true => Ok(Vec::new()),
-            false => transport.send(&window).await,
+        let sent = if window.is_empty() {
+            Ok(Vec::new())
+        } else {
+            transport.send(&window).await
         };
         let mut sent = match sent {
             Ok(sent) => sent.into_iter(),

@@ -152,7 +152,8 @@ type Requests = Arc<Mutex<Vec<Vec<String>>>>;
 /// Starts an HTTP server that responds with the status in a request's `status-NNN`, or with 200.
 async fn serve() -> (u16, Requests) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (port, requests) = (listener.local_addr().unwrap().port(), Requests::default());
+    let port = listener.local_addr().unwrap().port();
+    let requests = Requests::default();
     let shared = Arc::clone(&requests);
     tokio::spawn(async move {
         for number in 0.. {

@@ -98,9 +98,10 @@ impl Address {
             return Err(invalid(key, "must contain one host name or IP address"));
         }
         let address = Self { host, port };
-        match http_client::is_link_local_endpoint(&address.to_string()) {
-            true => Err(invalid(key, "link-local addresses are not allowed")),
-            false => Ok(address),
+        if http_client::is_link_local_endpoint(&address.to_string()) {
+            Err(invalid(key, "link-local addresses are not allowed"))
+        } else {
+            Ok(address)
         }
     }
 
@@ -116,9 +117,10 @@ impl Address {
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "[{}]:{}", self.host, self.port),
-            false => write!(f, "{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
         }
     }
 }

@@ -74,7 +74,7 @@ pub(crate) fn backlog_owner(bucket: &str, charged_to: Option<&str>) -> u64 {
     let hash = blake3::hash(name.as_bytes());
     hash.as_bytes()
         .first_chunk()
-        .map_or(0, |it| u64::from_be_bytes(*it))
+        .map_or(0, |bytes| u64::from_be_bytes(*bytes))
 }
 
 /// Returns the limit for one event. `configured` is `None` if this node lacks the target.
@@ -116,7 +116,8 @@ pub(crate) fn delivery_outcomes(
     decoded: Vec<Result<(), prost::DecodeError>>,
     sent: Vec<Result<(), SendError>>,
 ) -> Vec<DeliveryOutcome> {
-    let (is_outage, mut sent) = (outage(&sent).is_some(), sent.into_iter());
+    let is_outage = outage(&sent).is_some();
+    let mut sent = sent.into_iter();
     let results = decoded.into_iter().map_while(|decoded| match decoded {
         Ok(()) => sent.next(),
         Err(error) => Some(Err(SendError::Rejected(format!("corrupt event: {error}")))),

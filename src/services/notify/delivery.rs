@@ -79,7 +79,8 @@ impl Courier {
             waiting: Mutex::default(),
             state: Mutex::default(),
         });
-        let (weak, counters) = (Arc::downgrade(&courier), Arc::clone(counters));
+        let weak = Arc::downgrade(&courier);
+        let counters = Arc::clone(counters);
         tokio::spawn(async move {
             let mut received = Vec::new();
             while receiver.recv_many(&mut received, BATCH_LEN).await > 0 {
@@ -137,7 +138,12 @@ impl Courier {
             *contacted = Some(Instant::now());
         }
         Some(tokio::spawn(async move {
-            let error = self.target.check().await.err().map(|it| it.to_string());
+            let error = self
+                .target
+                .check()
+                .await
+                .err()
+                .map(|error| error.to_string());
             if let Some(error) = error.as_ref().filter(|_| self.last_error().is_none()) {
                 let endpoint = self.target.config().endpoint();
                 tracing::warn!(endpoint, error, "failed to connect to notification target");
@@ -169,7 +175,8 @@ impl QueueConsumer for Courier {
 
     fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>> {
         Box::pin(async move {
-            let (mut batch, mut decoded) = (Vec::new(), Vec::new());
+            let mut batch = Vec::new();
+            let mut decoded = Vec::new();
             for QueuedEntry {
                 bucket,
                 key,

@@ -143,7 +143,9 @@ impl Event {
             time_ms: now.as_millis(),
             bucket: occurrence.bucket.0.to_owned(),
             sequencer: occurrence.sequence.to_bytes().to_vec(),
-            version_id: version.map(|it| it.to_string()).unwrap_or_default(),
+            version_id: version
+                .map(|version| version.to_string())
+                .unwrap_or_default(),
             is_lifecycle: context.origin == ChangeOrigin::Lifecycle,
             principal: context.principal.clone(),
             source_ip: context.source_ip.clone(),
@@ -153,7 +155,8 @@ impl Event {
             ..Self::default()
         };
         if let Some((header, metadata)) = occurrence.header.zip(occurrence.metadata) {
-            (event.size, event.etag) = (header.size, header.etag.to_string());
+            event.size = header.size;
+            event.etag = header.etag.to_string();
             event.metadata = user_metadata(header, metadata);
         }
         if let Some(range) = occurrence.range
@@ -176,7 +179,8 @@ fn user_metadata(header: &RecordHeader, metadata: &ObjectMetadata) -> BTreeMap<S
         let class = s3_types::storage_class_name(header.class);
         all.insert("x-amz-storage-class".to_owned(), class.to_owned());
     }
-    let (retention, legal_hold) = (metadata.lock.retention, metadata.lock.legal_hold);
+    let retention = metadata.lock.retention;
+    let legal_hold = metadata.lock.legal_hold;
     let retention = retention.into_iter().flat_map(s3_types::retention_headers);
     let lock = retention.chain(
         legal_hold
@@ -191,9 +195,10 @@ fn user_metadata(header: &RecordHeader, metadata: &ObjectMetadata) -> BTreeMap<S
 fn user_header_name(name: &str) -> String {
     let mut header = "X-Amz-Meta-".to_owned();
     for letter in name.chars() {
-        header.push(match header.ends_with('-') {
-            true => letter.to_ascii_uppercase(),
-            false => letter,
+        header.push(if header.ends_with('-') {
+            letter.to_ascii_uppercase()
+        } else {
+            letter
         });
     }
     header

@@ -181,7 +181,9 @@ impl Listeners {
         }
         let mut line: Option<Bytes> = None;
         let all = self.all.read();
-        for listener in of_bucket(&all, occurrence.bucket.0).filter(|it| it.selects(occurrence)) {
+        for listener in
+            of_bucket(&all, occurrence.bucket.0).filter(|listener| listener.selects(occurrence))
+        {
             let line = line.get_or_insert_with(|| render().into_boxed_slice().into());
             if listener.try_send(line).is_none() && !listener.lines.is_closed() {
                 self.missed.fetch_add(1, Relaxed);

@@ -34,7 +34,9 @@ impl TargetName {
         let (_region, rest) = arn.strip_prefix(ARN_PREFIX)?.split_once(':')?;
         let (id, kind) = rest.split_once(':')?;
         Some(Self {
-            kind: Kind::ALL.into_iter().find(|it| it.arn_type() == kind)?,
+            kind: Kind::ALL
+                .into_iter()
+                .find(|known| known.arn_type() == kind)?,
             id: id.to_owned(),
         })
     }

@@ -120,7 +120,9 @@ impl Notifier {
             return;
         }
         // A certificate file may be mounted late, or reach this node after the settings.
-        let (this, store, all) = (Arc::clone(self), Arc::clone(store), all.to_vec());
+        let this = Arc::clone(self);
+        let store = Arc::clone(store);
+        let all = all.to_vec();
         let own_generation = *generation;
         tokio::spawn(async move {
             loop {
@@ -142,7 +144,8 @@ impl Notifier {
     ) -> bool {
         let mut changed = Vec::new();
         for settings in all {
-            let (id, targets) = (settings.name.queue_id(), self.targets.read());
+            let id = settings.name.queue_id();
+            let targets = self.targets.read();
             let old = targets.get(&id);
             if old.is_some_and(|old| old.settings == *settings && old.courier.is_ok()) {
                 continue;
@@ -163,17 +166,19 @@ impl Notifier {
             let consumer = target.courier().cloned();
             self.names.write().insert(id, target.settings.name.clone());
             self.targets.write().insert(id, target);
-            let consumer = consumer.map(|it| it as Arc<dyn QueueConsumer>);
+            let consumer = consumer.map(|consumer| consumer as Arc<dyn QueueConsumer>);
             store.queue().set_consumer(id, consumer);
         }
         let is_removed = |_: &TargetId, target: &mut ConfiguredTarget| {
-            !all.iter().any(|it| it.name == target.settings.name)
+            !all.iter()
+                .any(|settings| settings.name == target.settings.name)
         };
         let removed: Vec<_> = self.targets.write().extract_if(.., is_removed).collect();
         for (id, _) in removed {
             store.queue().set_consumer(id, None);
         }
-        let has_failed = |it: &ConfiguredTarget| it.settings.config.is_ok() && it.courier.is_err();
+        let has_failed =
+            |target: &ConfiguredTarget| target.settings.config.is_ok() && target.courier.is_err();
         !self.targets.read().values().any(has_failed)
     }
 
@@ -207,7 +212,7 @@ impl Notifier {
     pub fn allows_bucket(&self, arn: &str, bucket: &str) -> bool {
         let targets = self.targets.read();
         let target = TargetName::parse_arn(arn).and_then(|name| targets.get(&name.queue_id()));
-        target.is_none_or(|it| it.settings.allows_bucket(bucket))
+        target.is_none_or(|target| target.settings.allows_bucket(bucket))
     }
 
     /// Returns the targets that the rules select and that allow the bucket. Counts the others.
@@ -244,7 +249,9 @@ impl Notifier {
             let targets = self.targets.read();
             let target = targets.get(&name.queue_id());
             named.contains(&name)
-                || target.is_some_and(|it| it.settings.name == name && it.courier().is_some())
+                || target.is_some_and(|target| {
+                    target.settings.name == name && target.courier().is_some()
+                })
         };
         for rule in rules.iter().filter(|rule| !current.contains(rule)) {
             if !TargetName::parse_arn(&rule.arn).is_some_and(is_known)
@@ -268,7 +275,8 @@ impl Notifier {
         occurrence: &Occurrence<'_>,
         context: impl Fn() -> EventContext,
     ) {
-        let (bucket, key) = (occurrence.bucket.1, occurrence.key);
+        let bucket = occurrence.bucket.1;
+        let key = occurrence.key;
         let event = || Event::new(occurrence, &context(), self.cluster_state.now());
         let render = || self.renderer.line(&event(), bucket, key);
         self.listeners.publish(occurrence, render);
@@ -277,13 +285,12 @@ impl Notifier {
             let user = state
                 .buckets
                 .by_id(bucket)
-                .and_then(|(_, it)| it.charged_to.as_deref());
+                .and_then(|(_, bucket)| bucket.charged_to.as_deref());
             let owner = backlog_owner(occurrence.bucket.0, user);
             if let Some(target) = self.targets.read().get(&id) {
                 match target.courier() {
-                    Some(it) => {
-                        it.send_best_effort(owner, self.renderer.message(&event(), bucket, key))
-                    }
+                    Some(courier) => courier
+                        .send_best_effort(owner, self.renderer.message(&event(), bucket, key)),
                     None => drop(target.counters.dropped.fetch_add(1, Relaxed)),
                 }
             }
@@ -314,8 +321,8 @@ impl Notifier {
         ids.extend(
             stats
                 .iter()
-                .filter(|it| it.pending + it.dead_letters > 0)
-                .map(|it| it.target),
+                .filter(|stats| stats.pending + stats.dead_letters > 0)
+                .map(|stats| stats.target),
         );
         ids.extend(self.targets.read().keys());
         ids.sort_unstable();
@@ -333,19 +340,19 @@ impl Notifier {
         let targets = self.targets.read();
         let target = targets.get(&name.queue_id());
         let missing = || ("missing", Some("the target is not configured".to_owned()));
-        let defined = target.filter(|it| it.settings.is_defined);
+        let defined = target.filter(|target| target.settings.is_defined);
         let (state, error) = defined.map_or_else(missing, ConfiguredTarget::state);
-        let limit = target.map_or(DEFAULT_LIMIT, |it| it.settings.limit);
+        let limit = target.map_or(DEFAULT_LIMIT, |target| target.settings.limit);
         let counters = target
-            .map(|it| Arc::clone(&it.counters))
+            .map(|target| Arc::clone(&target.counters))
             .unwrap_or_default();
         let courier = target.and_then(ConfiguredTarget::courier);
-        let endpoint = courier.map(|it| it.target.config().endpoint().to_owned());
-        let age_ms = stats.oldest.map(|it| {
+        let endpoint = courier.map(|courier| courier.target.config().endpoint().to_owned());
+        let age_ms = stats.oldest.map(|oldest| {
             self.cluster_state
                 .now()
                 .as_millis()
-                .saturating_sub(it.as_millis())
+                .saturating_sub(oldest.as_millis())
         });
         let overflow = match limit.when_full {
             WhenFull::Refuse => "reject",
@@ -357,7 +364,7 @@ impl Notifier {
             id: name.id,
             endpoint: endpoint.unwrap_or_default(),
             state: state.to_owned(),
-            errors: BTreeMap::from_iter(error.map(|it| (self.address().to_owned(), it))),
+            errors: BTreeMap::from_iter(error.map(|error| (self.address().to_owned(), error))),
             backlog: stats.pending,
             oldest_seconds: age_ms.unwrap_or(0) / 1000,
             queue_limit: limit.entries_max,
@@ -381,7 +388,9 @@ impl Notifier {
         let state = self.cluster_state.view();
         let mut named = subscriptions(&state).map(|(_, name)| name);
         let found = named.find(|name| name.queue_id() == id);
-        self.names.write().extend(found.clone().map(|it| (id, it)));
+        self.names
+            .write()
+            .extend(found.clone().map(|name| (id, name)));
         Some(found.unwrap_or(placeholder))
     }
 }

@@ -121,7 +121,7 @@ impl Renderer {
     pub(crate) fn message(&self, event: &Event, bucket: BucketId, key: &str) -> Message {
         let pieces = utf8_percent_encode(key, ESCAPED);
         let encoded: String = pieces
-            .map(|it| if it == "%20" { "+" } else { it })
+            .map(|piece| if piece == "%20" { "+" } else { piece })
             .collect();
         let render = |event: &Event| self.record(event, bucket, key, &encoded).into();
         let record = render(event);
@@ -141,11 +141,13 @@ impl Renderer {
     }
 
     fn record(&self, event: &Event, bucket: BucketId, key: &str, shown_key: &str) -> Vec<u8> {
-        let (region, principal_id) = (self.region.read(), event.principal.as_str());
+        let region = self.region.read();
+        let principal_id = event.principal.as_str();
         let identity = Identity { principal_id };
-        let (host, user_agent) = match event.is_lifecycle {
-            true => (self.address(), LIFECYCLE_USER_AGENT),
-            false => (&*event.source_ip, &*event.user_agent),
+        let (host, user_agent) = if event.is_lifecycle {
+            (self.address(), LIFECYCLE_USER_AGENT)
+        } else {
+            (&*event.source_ip, &*event.user_agent)
         };
         let record = Record {
             event_version: "2.0",

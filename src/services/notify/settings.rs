@@ -51,7 +51,7 @@ impl TargetSettings {
     pub(crate) fn allows_bucket(&self, bucket: &str) -> bool {
         self.buckets
             .iter()
-            .any(|it| it == "*" || auth::wildcard_match(it, bucket))
+            .any(|pattern| pattern == "*" || auth::wildcard_match(pattern, bucket))
     }
 }
 
@@ -62,10 +62,10 @@ fn parse_buckets(lookup: &dyn Fn(&str) -> Option<String>) -> (Vec<String>, Optio
         .as_deref()
         .unwrap_or("*")
         .split(',')
-        .map(|it| it.trim().to_owned());
-    let is_allowed = |it| matches!(it, 'a'..='z' | '0'..='9' | '.' | '-' | '*');
+        .map(|pattern| pattern.trim().to_owned());
+    let is_allowed = |character| matches!(character, 'a'..='z' | '0'..='9' | '.' | '-' | '*');
     let (valid, invalid): (Vec<_>, Vec<_>) =
-        patterns.partition(|it| !it.is_empty() && it.chars().all(is_allowed));
+        patterns.partition(|pattern| !pattern.is_empty() && pattern.chars().all(is_allowed));
     let error = invalid.first().map(|_| SettingError {
         key: target::BUCKETS.name,
         problem: "must be bucket names or patterns with *, separated by commas".to_owned(),
@@ -106,15 +106,15 @@ mod tests {
     /// Returns the limit, the policy and the invalid key.
     fn parse(settings: &str) -> (u64, WhenFull, Option<&'static str>) {
         let lookup = |key: &str| {
-            let mut pairs = settings.split(' ').filter_map(|it| it.split_once('='));
-            Some(pairs.find(|it| it.0 == key)?.1.to_owned())
+            let mut pairs = settings.split(' ').filter_map(|pair| pair.split_once('='));
+            Some(pairs.find(|pair| pair.0 == key)?.1.to_owned())
         };
         let name = TargetName::parse_arn("arn:minio:sqs::a:webhook").unwrap();
         let TargetSettings { limit, config, .. } = TargetSettings::parse(name, &lookup);
         (
             limit.entries_max,
             limit.when_full,
-            config.err().map(|it| it.key),
+            config.err().map(|error| error.key),
         )
     }
 
@@ -129,7 +129,7 @@ mod tests {
             let name = TargetName::parse_arn("arn:minio:sqs::a:webhook").unwrap();
             let settings =
                 TargetSettings::parse(name, &|key| (key == "buckets").then(|| list.into()));
-            let allowed = ["logs", "logs2", "team-a"].map(|it| settings.allows_bucket(it));
+            let allowed = ["logs", "logs2", "team-a"].map(|bucket| settings.allows_bucket(bucket));
             assert_eq!(
                 (allowed, settings.config.is_ok()),
                 (expected, is_valid),

@@ -55,7 +55,7 @@ impl Backlog {
     async fn list(&self, lines: &mpsc::Sender<Bytes>) -> Result<(), Error> {
         let mut pages = VersionPages::new(&self.store, self.bucket.id(), &self.filter.prefix);
         while let Some(page) = pages.next_page().await? {
-            let entries: Vec<_> = page.into_iter().map(|it| self.describe(it)).collect();
+            let entries: Vec<_> = page.into_iter().map(|entry| self.describe(entry)).collect();
             let mut entries = stream::iter(entries).buffered(CONCURRENCY);
             while let Some(entry) = entries.next().await {
                 if let Some(entry) = entry? {
@@ -77,13 +77,15 @@ impl Backlog {
         };
         let version = Version::new(&self.bucket, &key, &found.header, &found.metadata);
         let filter = &self.filter;
-        let targets =
-            targets_of(&self.bucket).filter(|it| filter.arn.is_empty() || it.arn == filter.arn);
+        let targets = targets_of(&self.bucket)
+            .filter(|target| filter.arn.is_empty() || target.arn == filter.arn);
         let statuses = targets.map(|target| (target, version.assess(target)));
-        let statuses = Vec::from_iter(statuses.filter(|(_, it)| it.is_ok() || filter.with_skipped));
+        let statuses =
+            Vec::from_iter(statuses.filter(|(_, status)| status.is_ok() || filter.with_skipped));
         let name = |status: Result<Status, _>| status.map_or("SKIPPED", Status::as_str).to_owned();
         let listed = statuses.iter().map(|(_, status)| *status);
-        let listed = listed.filter(|it| filter.with_completed || *it != Ok(Status::Completed));
+        let listed =
+            listed.filter(|status| filter.with_completed || *status != Ok(Status::Completed));
         let targets = statuses.iter().map(|(target, status)| {
             let reason = status.err().map_or("", |skip| skip.as_str()).to_owned();
             (

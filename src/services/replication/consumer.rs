@@ -75,7 +75,8 @@ impl<'a> Source<'a> {
     pub(crate) fn was_delivered(self) -> bool {
         let version = self.version();
         let receipt = version.receipt(self.target);
-        receipt.is_some_and(|it| it.digest != 0 && version.is_current(it, self.target))
+        receipt
+            .is_some_and(|receipt| receipt.digest != 0 && version.is_current(receipt, self.target))
     }
 
     pub(crate) fn version(self) -> Version<'a> {
@@ -133,7 +134,8 @@ impl Link {
         task: &Task,
         found: Option<Arc<StoredVersion>>,
     ) -> Result<(), Failure> {
-        let (state, key) = (self.services.cluster_state.view(), &entry.key);
+        let state = self.services.cluster_state.view();
+        let key = &entry.key;
         let Some((bucket, target)) = self.resolve(&state) else {
             return Ok(());
         };
@@ -199,7 +201,7 @@ impl Link {
             .cluster_state
             .barrier()
             .await
-            .map_err(|it| unrecorded(&it))?;
+            .map_err(|error| unrecorded(&error))?;
         let state = self.services.cluster_state.view();
         let change = match self.resolve(&state) {
             Some((_, target)) if is_deletion && !target.missed.deletions => {
@@ -212,7 +214,9 @@ impl Link {
             }
             _ => return Ok(()),
         };
-        self.propose(change).await.map_err(|it| unrecorded(&it))
+        self.propose(change)
+            .await
+            .map_err(|error| unrecorded(&error))
     }
 
     pub(crate) fn count_success(&self, key: &ObjectKey, version: &str, bytes: u64) {
@@ -226,8 +230,10 @@ impl Link {
         source: Source<'_>,
         result: Result<String, Failure>,
     ) -> Result<(), Failure> {
-        let (version, id) = (source.version(), source.found.header.version);
-        let (status, key) = (version.status_at(source.target), source.key.as_str());
+        let version = source.version();
+        let id = source.found.header.version;
+        let status = version.status_at(source.target);
+        let key = source.key.as_str();
         let is_marked = status == Some(Status::Failed);
         match result {
             Ok(remote_version) => {
@@ -242,7 +248,8 @@ impl Link {
                 Ok(())
             }
             Err(failure) => {
-                let is_refused = |it| matches!(it, Failure::Denied(_) | Failure::Rejected(_));
+                let is_refused =
+                    |failure| matches!(failure, Failure::Denied(_) | Failure::Rejected(_));
                 if !is_marked
                     && is_refused(failure.clone().escalate(source.attempts, true))
                     && self.check_health().await
@@ -273,8 +280,9 @@ impl Link {
         if retention.is_none() && version.changed.retention.is_none() {
             let default = defaults
                 .retention
-                .map(|it| it.starting_at(source.found.header.modified));
-            *retention = default.filter(|it| it.until > self.services.cluster_state.now());
+                .map(|retention| retention.starting_at(source.found.header.modified));
+            *retention =
+                default.filter(|retention| retention.until > self.services.cluster_state.now());
         }
         // `standby add` needs a flag for plain HTTP.
         let is_private =
@@ -298,12 +306,14 @@ impl Link {
 
     /// Sends a version with MinIO's protocol.
     async fn send(&self, source: Source<'_>, cause: Cause) -> Result<String, Failure> {
-        let (header, key) = (&source.found.header, source.key.as_str());
+        let header = &source.found.header;
+        let key = source.key.as_str();
         let kind = self.remote.kind().await?;
         if let Some(obstacle) = kind.key_obstacle(key) {
             return Err(Failure::Rejected(obstacle.to_owned()));
         }
-        let (id, mut sent) = (header.version.to_string(), 0);
+        let id = header.version.to_string();
+        let mut sent = 0;
         let replaces_later = may_replace_later(source.version(), source.target);
         let is_protected = id == NULL_VERSION
             && !replaces_later
@@ -338,17 +348,18 @@ impl Link {
         cause: Cause,
         is_protected: bool,
     ) -> Result<u64, Failure> {
-        let (header, remote) = (&source.found.header, self.remote_key(source.key.as_str()));
+        let header = &source.found.header;
+        let remote = self.remote_key(source.key.as_str());
         let (version, plaintext) = self.export(source).await?;
         let is_null = version.id == NULL_VERSION;
         let replaces_later = may_replace_later(source.version(), source.target);
         let is_stored = async || {
             let stored = remote.head(Some(&version.id)).await?;
-            Ok::<_, Failure>(stored.is_some_and(|it| {
+            Ok::<_, Failure>(stored.is_some_and(|stored| {
                 // An earlier null version may have the same data, but other metadata.
-                let is_older =
-                    it.last_modified().map(Timestamp::as_secs) < Some(header.modified.as_secs());
-                it.header("etag").trim_matches('"') == version.etag
+                let is_older = stored.last_modified().map(Timestamp::as_secs)
+                    < Some(header.modified.as_secs());
+                stored.header("etag").trim_matches('"') == version.etag
                     && !(self.is_standby && is_older)
             }))
         };
@@ -411,7 +422,8 @@ impl Link {
         key: &str,
         version: &ForeignVersion,
     ) -> Result<(), s3_client::Error> {
-        let (kind, now) = (self.remote.kind().await?, self.services.cluster_state.now());
+        let kind = self.remote.kind().await?;
+        let now = self.services.cluster_state.now();
         self.remote_key(key)
             .update_attributes(version, kind, now)
             .await

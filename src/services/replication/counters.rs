@@ -115,7 +115,8 @@ impl Counters {
     }
 
     pub(crate) fn remove_failure(&mut self, key: &str, version: &str) {
-        let is_other = |it: &RecentFailure| it.object != key || it.version_id != version;
+        let is_other =
+            |failure: &RecentFailure| failure.object != key || failure.version_id != version;
         self.recent_failures.retain(is_other);
     }
 
@@ -131,7 +132,8 @@ impl Counters {
         }
         match result {
             Ok(elapsed) => {
-                let (curr, Latency { avg, max, .. }) = (to_nanos(elapsed), self.latency);
+                let curr = to_nanos(elapsed);
+                let Latency { avg, max, .. } = self.latency;
                 let avg = if avg == 0 { curr } else { (avg * 7 + curr) / 8 };
                 let max = max.max(curr);
                 self.latency = Latency { curr, avg, max };
@@ -144,7 +146,7 @@ impl Counters {
     pub(crate) fn report(&self) -> TargetReport {
         let traffic = self.traffic.sum(BANDWIDTH_PERIOD).bytes as f64;
         let outage = self.outage.as_ref().map(|(_, reason)| reason);
-        let error = outage.or(self.recent_failures.front().map(|it| &it.reason));
+        let error = outage.or(self.recent_failures.front().map(|failure| &failure.reason));
         TargetReport {
             stats: TargetStats {
                 replication_count: self.sent.count,

@@ -18,9 +18,10 @@ impl Link {
         let state = self.services.cluster_state.view();
         let has_rule = self.resolve(&state).is_some_and(|(bucket, target)| {
             let replication = bucket.replication.iter();
-            let mut rules = replication.flat_map(|it| it.rules_of(&target.arn));
-            rules
-                .any(|it| it.rule.deletes && key.is_none_or(|key| key.starts_with(&it.rule.prefix)))
+            let mut rules = replication.flat_map(|replication| replication.rules_of(&target.arn));
+            rules.any(|active| {
+                active.rule.deletes && key.is_none_or(|key| key.starts_with(&active.rule.prefix))
+            })
         });
         has_rule && !self.config.is_plain_s3
     }
@@ -54,7 +55,8 @@ impl Link {
         id: &str,
         deletion: Deletion,
     ) -> Result<(), Failure> {
-        let (store, key) = (&self.services.store, entry.key.as_str());
+        let store = &self.services.store;
+        let key = entry.key.as_str();
         match store.find(self.bucket, &entry.key, None).await {
             Err(store::Error::NoSuchKey) => {}
             Ok(_) | Err(store::Error::DeleteMarker { .. }) => return Ok(()),
@@ -64,8 +66,8 @@ impl Link {
         let Some((bucket, target)) = self.resolve(&state) else {
             return Ok(());
         };
-        let sends_markers =
-            matching_rule(bucket, target, key, &[]).is_some_and(|it| it.rule.delete_markers);
+        let sends_markers = matching_rule(bucket, target, key, &[])
+            .is_some_and(|active| active.rule.delete_markers);
         if !sends_markers
             || !store
                 .queue()
@@ -77,7 +79,7 @@ impl Link {
         let has_other_targets = bucket
             .replication
             .as_ref()
-            .is_some_and(|it| it.targets.len() > 1);
+            .is_some_and(|replication| replication.targets.len() > 1);
         let time = self.remote_key(key).head(None).await?.and_then(|current| {
             let leftover = Leftover {
                 is_replica: current.header("x-amz-replication-status") == "REPLICA",
@@ -108,10 +110,8 @@ impl Link {
         id: &str,
         deletion: Deletion,
     ) -> Result<(), Failure> {
-        let (remote, mut replica) = (
-            self.remote_key(key),
-            identify(id.to_owned(), deletion.modified_ns),
-        );
+        let remote = self.remote_key(key);
+        let mut replica = identify(id.to_owned(), deletion.modified_ns);
         // MinIO would delete a replica despite its lock.
         replica.is_replica =
             !self.is_standby && !self.remote.bucket_defaults().await?.is_locked_minio;
@@ -161,7 +161,8 @@ impl Link {
         replica: &ForeignVersion,
         deletion: Deletion,
     ) -> Result<bool, Failure> {
-        let (remote, id) = (self.remote_key(key), Some(replica.id.as_str()));
+        let remote = self.remote_key(key);
+        let id = Some(replica.id.as_str());
         let until = deletion.governed_until_ms.map(Timestamp::from_millis);
         let mut stored = remote.describe(id).await?;
         if deletion
@@ -175,9 +176,10 @@ impl Link {
                 is_replica: !self.is_standby,
                 ..replica.clone()
             };
-            (update.changed.legal_hold, update.changed.retention) =
-                (deletion.hold_lifted_ns, deletion.retention_changed_ns);
-            let (lock, mode) = (&mut update.attributes.lock, RetentionMode::Governance);
+            update.changed.legal_hold = deletion.hold_lifted_ns;
+            update.changed.retention = deletion.retention_changed_ns;
+            let lock = &mut update.attributes.lock;
+            let mode = RetentionMode::Governance;
             if deletion.hold_lifted_ns.is_some() {
                 lock.legal_hold = Some(false);
             }
@@ -187,6 +189,11 @@ impl Link {
             self.update_metadata(key, &update).await?;
             stored = remote.describe(id).await?;
         }
-        Ok(stored.attributes.lock.retention.map(|it| it.until) <= until)
+        Ok(stored
+            .attributes
+            .lock
+            .retention
+            .map(|retention| retention.until)
+            <= until)
     }
 }

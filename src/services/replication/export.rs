@@ -64,7 +64,8 @@ pub(crate) fn describe(
     plaintext: &Plaintext,
     class: Option<&str>,
 ) -> Result<ForeignVersion, Failure> {
-    let (header, metadata) = (&found.header, &found.metadata);
+    let header = &found.header;
+    let metadata = &found.metadata;
     let md5s: Vec<_> = plaintext.digests.iter().map(|(md5, _)| *md5).collect();
     // An imported version may have the ETag of a multipart upload, but only one extent.
     let is_multipart = metadata.extents.iter().any(|extent| extent.number > 0);

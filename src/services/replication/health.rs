@@ -21,14 +21,16 @@ const STANDBY_CHECK_INTERVAL: Duration = Duration::from_secs(300);
 impl Link {
     /// Measures the target's availability and response time. Never returns.
     pub(crate) async fn run_health_checks(self: Arc<Self>) {
-        let interval = match self.is_standby {
-            true => STANDBY_CHECK_INTERVAL,
-            false => Duration::from_secs(self.config.health_check_secs),
+        let interval = if self.is_standby {
+            STANDBY_CHECK_INTERVAL
+        } else {
+            Duration::from_secs(self.config.health_check_secs)
         };
         loop {
-            let pause = match self.check_health().await {
-                true => interval,
-                false => interval.min(OFFLINE_CHECK_INTERVAL),
+            let pause = if self.check_health().await {
+                interval
+            } else {
+                interval.min(OFFLINE_CHECK_INTERVAL)
             };
             let requested = async {
                 sleep(CHECK_INTERVAL_MIN).await;
@@ -67,7 +69,7 @@ impl Link {
             let state = cluster_state.view();
             let is_replaced = self
                 .resolve(&state)
-                .is_some_and(|(_, it)| it.is_replaced_by(&identity));
+                .is_some_and(|(_, target)| target.is_replaced_by(&identity));
             if is_replaced || identity.len() > self.identity.len() {
                 self.record_identity(identity, is_replaced).await;
             }
@@ -82,7 +84,8 @@ impl Link {
     /// The next check repeats this if it fails.
     async fn record_identity(&self, identity: String, is_replaced: bool) {
         if is_replaced {
-            let (bucket, endpoint) = (&self.bucket_name, &self.config.endpoint);
+            let bucket = &self.bucket_name;
+            let endpoint = &self.config.endpoint;
             tracing::warn!(
                 bucket,
                 endpoint,

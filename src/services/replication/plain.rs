@@ -32,9 +32,10 @@ impl Link {
     /// queue entries of the others then find their receipts.
     pub(crate) async fn send_in_order(&self, source: Source<'_>) -> Result<(), Failure> {
         let own = source.found.header.version;
-        let undelivered = match source.was_delivered() {
-            true => Vec::new(),
-            false => self.find_undelivered(source).await?,
+        let undelivered = if source.was_delivered() {
+            Vec::new()
+        } else {
+            self.find_undelivered(source).await?
         };
         if !undelivered.contains(&own) {
             return self
@@ -59,7 +60,8 @@ impl Link {
     /// Returns the versions to send, newest first. They include `source` unless a newer version was
     /// delivered.
     async fn find_undelivered(&self, source: Source<'_>) -> Result<Vec<VersionId>, Failure> {
-        let (key, mut undelivered) = (source.key.as_str(), Vec::new());
+        let key = source.key.as_str();
+        let mut undelivered = Vec::new();
         let mut pages = VersionPages::new(&self.services.store, self.bucket, key);
         pages.set_page_size(16);
         while let Some(page) = pages.next_page().await? {
@@ -84,12 +86,12 @@ impl Link {
 
     /// Sends one version unless the target has it, and returns its ID there.
     async fn send_plain(&self, source: Source<'_>, is_overtaken: bool) -> Result<String, Failure> {
-        let (header, key) = (&source.found.header, source.key.as_str());
-        let (id, mtime) = (
-            header.version.to_string(),
-            header.precise_modified().as_nanos(),
-        );
-        let source_mtime = |it: &ApiResponse| it.header(SOURCE_MTIME).parse::<u64>().ok();
+        let header = &source.found.header;
+        let key = source.key.as_str();
+        let id = header.version.to_string();
+        let mtime = header.precise_modified().as_nanos();
+        let source_mtime =
+            |response: &ApiResponse| response.header(SOURCE_MTIME).parse::<u64>().ok();
         let remote = self.remote_key(key);
         let mut current = remote.head(None).await?;
         // A response to HEAD has no body that would tell the server's 404 from that of a proxy.
@@ -105,8 +107,9 @@ impl Link {
             self.count_success(source.key, &id, 0);
             return Ok("marker".to_owned());
         }
-        let is_replica =
-            |it: &ApiResponse| it.header(SOURCE_VERSION) == id && source_mtime(it) == Some(mtime);
+        let is_replica = |response: &ApiResponse| {
+            response.header(SOURCE_VERSION) == id && source_mtime(response) == Some(mtime)
+        };
         let mut replica = current.filter(is_replica);
         if let (None, Some(remote_version)) = (&replica, source.remote_version()) {
             replica = remote.head(Some(remote_version)).await?.filter(is_replica);
@@ -138,7 +141,7 @@ impl Link {
         let lock = &mut version.attributes.lock;
         lock.retention = lock
             .retention
-            .filter(|it| it.until > self.services.cluster_state.now());
+            .filter(|retention| retention.until > self.services.cluster_state.now());
         let read = |range| self.read(&plaintext, range);
         let stored = remote.put_plain(&version, &read).await?;
         let remote_version = check_version_id(&stored.version_id.unwrap_or_default())?;

@@ -116,7 +116,7 @@ impl Remote {
     ) -> Result<Self, Error> {
         let responder = match identity
             .strip_prefix("sarsen/")
-            .and_then(|it| it.split_once('/'))
+            .and_then(|rest| rest.split_once('/'))
         {
             Some((server, _)) => Responder::Sarsen(server.to_owned()),
             None if config.is_plain_s3 => Responder::PlainS3,
@@ -146,9 +146,12 @@ impl Remote {
 
     /// Returns the kind of a server with MinIO's protocol.
     pub(crate) async fn kind(&self) -> Result<ServerKind, Error> {
-        let fetch = async || match self.fetch_bucket_with(&self.client).await?.is_sarsen() {
-            true => Ok(ServerKind::Sarsen),
-            false => Ok(ServerKind::Minio),
+        let fetch = async || {
+            if self.fetch_bucket_with(&self.client).await?.is_sarsen() {
+                Ok(ServerKind::Sarsen)
+            } else {
+                Ok(ServerKind::Minio)
+            }
         };
         self.kind.get_or_try_init(fetch).await.copied()
     }
@@ -266,7 +269,7 @@ impl Remote {
                 Err(error) if error.code() == "AccessDenied" => Some(ObjectLockConfig::default()),
                 config => config?,
             };
-            defaults.retention = config.and_then(|it| it.default_retention);
+            defaults.retention = config.and_then(|config| config.default_retention);
             defaults.is_locked_minio = config.is_some();
         }
         *known = Some((Instant::now(), defaults));

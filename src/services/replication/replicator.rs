@@ -145,7 +145,8 @@ impl Replicator {
         Box::pin(async move {
             let mut changes = self.services.cluster_state.watch_applied();
             let _guard = StopGuard(Arc::clone(&self));
-            let (mut standby, mut _rounds) = (None, None);
+            let mut standby = None;
+            let mut _rounds = None;
             loop {
                 changes.mark_unchanged();
                 let state = self.services.cluster_state.view();
@@ -155,7 +156,7 @@ impl Replicator {
                     .standby
                     .as_ref()
                     .filter(|_| self.services.cluster_state.is_leader());
-                let site = site.map(|it| (it.id, it.config.clone()));
+                let site = site.map(|site| (site.id, site.config.clone()));
                 if site != standby {
                     *self.standby_progress.lock() = site.as_ref().map(|_| SiteProgress::default());
                     _rounds = site
@@ -179,12 +180,13 @@ impl Replicator {
 
     /// Starts, replaces and stops links and scans to match `state`.
     fn apply(&self, state: &State) {
-        let (cluster_state, queue) = (&self.services.cluster_state, self.services.store.queue());
+        let cluster_state = &self.services.cluster_state;
+        let queue = self.services.store.queue();
         // Each node sends the keys of its leases, and gets their share of a bandwidth limit.
         let leases = state
             .leases
             .iter()
-            .filter(|it| it.node == cluster_state.node());
+            .filter(|lease| lease.node == cluster_state.node());
         let slots = leases.count().max(1) as u64;
         let mut links = self.links.lock();
         let mut unused = std::mem::take(&mut *links);
@@ -198,7 +200,10 @@ impl Replicator {
                         Some(running)
                     }
                     previous => {
-                        let mut others = links.values().chain(unused.values()).map(|it| &*it.link);
+                        let mut others = links
+                            .values()
+                            .chain(unused.values())
+                            .map(|running| &*running.link);
                         let sibling = others.find(|link| {
                             target.is_standby()
                                 && link.is_standby
@@ -295,10 +300,8 @@ impl Replicator {
         if bucket == Some(STANDBY_REPORT) {
             return self.standby_report();
         }
-        let (state, now) = (
-            self.services.cluster_state.view(),
-            self.services.cluster_state.now(),
-        );
+        let state = self.services.cluster_state.view();
+        let now = self.services.cluster_state.now();
         let queues = self.services.store.queue().stats().into_iter();
         let queues: BTreeMap<_, _> = queues.map(|queue| (queue.target.0, queue)).collect();
         let describe = |RunningLink { link, .. }: &RunningLink| {
@@ -399,7 +402,9 @@ impl RunningLink {
         {
             return;
         }
-        let (link, scan, target) = (Arc::clone(&self.link), scan.clone(), target.id);
+        let link = Arc::clone(&self.link);
+        let scan = scan.clone();
+        let target = target.id;
         let task = async move {
             if scan.ended_ms.is_none() {
                 return link.run_scan(scan).await;
@@ -416,11 +421,13 @@ impl RunningLink {
 /// Adds a node's counters to those of the bucket, and returns its queue.
 fn add_node(stats: &mut BucketStats, report: NodeReport) -> NodeQueue {
     let rate = |curr_rate| BTreeMap::from([("Total".to_owned(), TransferRate { curr_rate })]);
-    let (mut queued, mut total_rate, mut rates) = (Amount::default(), 0.0, BTreeMap::new());
+    let mut queued = Amount::default();
+    let mut total_rate = 0.0;
+    let mut rates = BTreeMap::new();
     for target in report
         .targets
         .into_iter()
-        .filter(|it| it.arn != cluster_state::STANDBY_ARN)
+        .filter(|target| target.arn != cluster_state::STANDBY_ARN)
     {
         queued.count += target.stats.pending_replication_count;
         total_rate += target.stats.current_bandwidth;

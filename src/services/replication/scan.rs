@@ -222,8 +222,8 @@ impl Link {
         let state = self.services.cluster_state.view();
         self.resolve(&state).is_some_and(|(bucket, target)| {
             let replication = bucket.replication.iter();
-            let mut rules = replication.flat_map(|it| it.rules_of(&target.arn));
-            rules.any(|it| key.starts_with(&it.rule.prefix))
+            let mut rules = replication.flat_map(|replication| replication.rules_of(&target.arn));
+            rules.any(|active| key.starts_with(&active.rule.prefix))
         })
     }
 
@@ -290,5 +290,6 @@ fn count(scan: &mut Scan, examined: Examined, size: u64) {
         Examined::Sent => &mut scan.replicated,
         Examined::Failed => &mut scan.failed,
     };
-    (*count, *bytes) = (*count + 1, *bytes + size);
+    *count += 1;
+    *bytes += size;
 }

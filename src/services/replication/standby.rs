@@ -59,7 +59,8 @@ enum Error {
 impl Replicator {
     /// Runs the leader's rounds for the standby with this configuration. Never returns.
     pub(crate) async fn run_standby(self: Arc<Self>, config: TargetConfig) {
-        let (mut copied, mut next_report) = (CopiedSettings::default(), Instant::now());
+        let mut copied = CopiedSettings::default();
+        let mut next_report = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
             let state = self.services.cluster_state.view();
@@ -119,7 +120,7 @@ impl Replicator {
             }
         }
         let reports = self.cluster_reports(STANDBY_REPORT).await.into_iter();
-        let queues = Vec::from_iter(reports.filter_map(|it| it.standby_queue));
+        let queues = Vec::from_iter(reports.filter_map(|report| report.standby_queue));
         cluster_state.barrier().await?;
         let state = cluster_state.view();
         let mut progress = assess(started_ms, &queues, &state, |name| {
@@ -131,7 +132,7 @@ impl Replicator {
         let mut last = self.standby_progress.lock();
         progress.complete_ms = match &receipt {
             Ok(receipt) => receipt.complete_ms,
-            Err(_) => last.as_ref().and_then(|it| it.complete_ms),
+            Err(_) => last.as_ref().and_then(|last| last.complete_ms),
         };
         if let (Err(_), Some(last)) = (&receipt, &*last) {
             progress.error.clone_from(&last.error);
@@ -165,14 +166,17 @@ impl Replicator {
     /// Returns this node's part of the standby's status.
     pub(crate) fn standby_report(&self) -> NodeReport {
         let state = self.services.cluster_state.view();
-        let targets = state.buckets.values().filter_map(|it| it.standby_target());
-        let targets = Vec::from_iter(targets.map(|it| TargetId(it.id)));
+        let targets = state
+            .buckets
+            .values()
+            .filter_map(|bucket| bucket.standby_target());
+        let targets = Vec::from_iter(targets.map(|target| TargetId(target.id)));
         let queue = self.services.store.queue();
         let progress = queue.progress(&targets);
         let mut failing = queue
             .stats()
             .into_iter()
-            .filter(|it| it.pending > 0 && targets.contains(&it.target));
+            .filter(|stats| stats.pending > 0 && targets.contains(&stats.target));
         let leases = progress
             .leases
             .iter()
@@ -181,9 +185,9 @@ impl Replicator {
             standby_queue: Some(StandbyQueue {
                 leases: leases.collect(),
                 pending: progress.pending,
-                oldest_ms: progress.oldest.map(|it| it.as_millis()),
+                oldest_ms: progress.oldest.map(|time| time.as_millis()),
                 error: failing
-                    .find_map(|it| self.current_error(it.target))
+                    .find_map(|stats| self.current_error(stats.target))
                     .unwrap_or_default(),
             }),
             standby_progress: self.standby_progress.lock().clone(),
@@ -204,8 +208,8 @@ impl Replicator {
             }
             let reports = self.cluster_reports(STANDBY_REPORT).await.into_iter();
             let progress = reports
-                .filter_map(|it| it.standby_progress)
-                .max_by_key(|it| it.complete_ms);
+                .filter_map(|report| report.standby_progress)
+                .max_by_key(|progress| progress.complete_ms);
             self.describe_sites(Some(progress.unwrap_or_default()))
         })
     }
@@ -256,7 +260,10 @@ impl Replicator {
                 .map_err(unusable)?;
             let status: SiteStatus = response.map_err(unusable)?;
             let own = &self.services.cluster_state.view().deployment;
-            if status.primary.is_none_or(|it| it.deployment != *own) {
+            if status
+                .primary
+                .is_none_or(|primary| primary.deployment != *own)
+            {
                 return Err(unusable("it is not a standby of this deployment"));
             }
             Ok(status.deployment)

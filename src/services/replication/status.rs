@@ -54,7 +54,10 @@ impl Skip {
 }
 
 pub(crate) fn targets_of(bucket: &Bucket) -> impl Iterator<Item = &RemoteTarget> {
-    bucket.replication.iter().flat_map(|it| it.all_targets())
+    bucket
+        .replication
+        .iter()
+        .flat_map(|replication| replication.all_targets())
 }
 
 /// Returns the rule with the highest priority that matches a key with these tags.
@@ -98,7 +101,7 @@ fn check_due(
     let is_resynced = target
         .resync
         .as_ref()
-        .is_some_and(|it| header.modified.as_millis() <= it.before_ms);
+        .is_some_and(|resync| header.modified.as_millis() <= resync.before_ms);
     let is_filled = target.is_catching_up() && (is_existing || is_resynced);
     if header.is_replica() && !is_filled && !target.is_standby() {
         return Err(Skip::Replica);
@@ -238,10 +241,11 @@ impl<'a> Version<'a> {
         for time in [created, changed.tags, changed.retention, changed.legal_hold] {
             hasher.update(&time.map_or(0, |time| time.as_nanos()).to_le_bytes());
         }
-        let (lock, tags) = (self.metadata.lock, &self.metadata.tags);
+        let lock = self.metadata.lock;
+        let tags = &self.metadata.tags;
         let retention = lock
             .retention
-            .map(|it| (it.mode.as_str(), it.until.as_millis()));
+            .map(|retention| (retention.mode.as_str(), retention.until.as_millis()));
         hasher.update(
             serde_json::json!([tags, retention, lock.legal_hold])
                 .to_string()

@@ -48,15 +48,16 @@ pub(crate) struct Deletion {
 
 impl Deletion {
     pub(crate) fn of(header: &RecordHeader, metadata: &ObjectMetadata) -> Self {
-        let (lock, changed) = (metadata.lock, metadata.changed);
+        let lock = metadata.lock;
+        let changed = metadata.changed;
         let governed = lock
             .retention
-            .filter(|it| it.mode == RetentionMode::Governance);
+            .filter(|retention| retention.mode == RetentionMode::Governance);
         let retention_changed = changed.retention.filter(|_| governed == lock.retention);
         let hold_lifted = changed.legal_hold.filter(|_| lock.legal_hold != Some(true));
         Self {
             modified_ns: header.precise_modified().as_nanos(),
-            governed_until_ms: governed.map(|it| it.until.as_millis()),
+            governed_until_ms: governed.map(|retention| retention.until.as_millis()),
             retention_changed_ns: retention_changed.map(NanoTimestamp::as_nanos),
             hold_lifted_ns: hold_lifted.map(NanoTimestamp::as_nanos),
         }

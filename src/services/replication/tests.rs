@@ -109,7 +109,7 @@ impl Site {
     /// Returns the report of a node that has loaded all slots.
     fn queue(&self, oldest_ms: Option<u64>) -> StandbyQueue {
         let leases = (0..)
-            .zip(self.0.leases.iter().map(|it| it.epoch().as_u64()))
+            .zip(self.0.leases.iter().map(|lease| lease.epoch().as_u64()))
             .collect();
         StandbyQueue {
             leases,
@@ -223,7 +223,8 @@ fn backdated_version_does_not_expire_while_its_key_is_queued() {
 
 #[test]
 fn only_the_entry_of_a_deletion_deletes_a_replica() {
-    let (site, deleted) = (Site::new(false), Cause::Deleted(deletion(150)));
+    let site = Site::new(false);
+    let deleted = Cause::Deleted(deletion(150));
     for (found, cause, replicates_deletes, expected) in [
         (None, deleted, true, Step::Delete(deletion(150))),
         (None, deleted, false, Step::Nothing),
@@ -238,7 +239,7 @@ fn only_the_entry_of_a_deletion_deletes_a_replica() {
             Step::UpdateOriginal,
         ),
     ] {
-        let found = found.as_ref().map(|it| site.version(it));
+        let found = found.as_ref().map(|found| site.version(found));
         assert_eq!(
             next_step(found, site.target(TARGET), cause, replicates_deletes),
             expected

@@ -61,7 +61,8 @@ impl DriveKeys {
 }
 
 fn key_material(identity: &Identity, secret: &Secret) -> Zeroizing<Vec<u8>> {
-    let (deployment, drive) = (identity.deployment.to_bytes(), identity.drive.to_bytes());
+    let deployment = identity.deployment.to_bytes();
+    let drive = identity.drive.to_bytes();
     Zeroizing::new([&deployment[..], &drive, &secret.0[..]].concat())
 }
 
@@ -173,7 +174,8 @@ pub(crate) mod tests {
 
     #[test]
     fn decrypts_only_with_matching_key_and_context() {
-        let (key, plain) = (keys(1, 2).derive("a"), *b"front, and then a name");
+        let key = keys(1, 2).derive("a");
+        let plain = *b"front, and then a name";
         let mut encrypted = plain;
         let hash = key.encrypt(&mut encrypted, 5, b"here");
         assert_eq!(encrypted[..5], plain[..5]);

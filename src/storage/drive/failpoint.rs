@@ -141,7 +141,8 @@ impl Trap {
     fn wait(&self, plan: &CrashPlan, state: &mut MutexGuard<'_, State>) {
         while !plan.all_finished(state) {
             if self.changed.wait_for(state, IDLE_TIMEOUT).timed_out() {
-                let (point, end) = (&plan.point, plan.final_point());
+                let point = &plan.point;
+                let end = plan.final_point();
                 let finished = &state.finished;
                 tracing::warn!(
                     ?finished,

@@ -51,8 +51,9 @@ impl FromIterator<(Slot, SequenceNumber)> for HealWatermarks {
 /// in a later epoch covers them.
 fn covering_mark(record_key: &[u8], header: &RecordHeader) -> SequenceNumber {
     let is_part = record_key.get(RecordKey::PREFIX_LEN - 1) == Some(&KeySpace::Parts.code());
-    match is_part || header.kind == RecordKind::Tombstone {
-        true => SequenceNumber::new(header.seq.epoch, u64::MAX),
-        false => header.seq,
+    if is_part || header.kind == RecordKind::Tombstone {
+        SequenceNumber::new(header.seq.epoch, u64::MAX)
+    } else {
+        header.seq
     }
 }

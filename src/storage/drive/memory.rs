@@ -414,9 +414,10 @@ impl Drive for MemoryDrive {
     fn heal_watermarks(&self) -> DriveFuture<HealWatermarks> {
         self.execute(|state| {
             state.check(Access::Read)?;
-            Ok(match state.faults.contains(&Fault::Rebuilding) {
-                true => HealWatermarks::default(),
-                false => state.disk.heal_watermarks(),
+            Ok(if state.faults.contains(&Fault::Rebuilding) {
+                HealWatermarks::default()
+            } else {
+                state.disk.heal_watermarks()
             })
         })
     }
@@ -441,9 +442,10 @@ impl Drive for MemoryDrive {
 
     fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
         self.execute(move |state| {
-            state.check(match write.insert.is_empty() {
-                true => Access::Write,
-                false => Access::WriteData,
+            state.check(if write.insert.is_empty() {
+                Access::Write
+            } else {
+                Access::WriteData
             })?;
             state.disk.write_queue(write)
         })

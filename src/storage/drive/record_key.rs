@@ -193,7 +193,8 @@ mod tests {
 
     #[test]
     fn derives_upload_and_object_keys_from_part_key() {
-        let (bucket, key) = (BucketId::from_u64(77), ObjectKey::parse("a/b").unwrap());
+        let bucket = BucketId::from_u64(77);
+        let key = ObjectKey::parse("a/b").unwrap();
         let id = SequenceNumber::new(Epoch::new(0, 3), 4);
         let object = RecordKey::object(bucket, &key);
         assert_eq!(format!("{object:?}"), "bucket 77, key a/b");

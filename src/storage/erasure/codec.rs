@@ -73,7 +73,8 @@ impl Codec {
         targets: &[usize],
         out: &mut [&mut [u8]],
     ) -> Result<(), Error> {
-        let (needed, drives) = (self.geometry.data(), self.geometry.drives());
+        let needed = self.geometry.data();
+        let drives = self.geometry.drives();
         expect_count(present.len(), drives)?;
         expect_count(out.len(), targets.len())?;
         if let Some(shard) = targets.iter().copied().find(|shard| *shard >= drives) {
@@ -140,8 +141,8 @@ mod tests {
     use super::*;
 
     fn geometries() -> impl Iterator<Item = Geometry> {
-        let shapes = (1..=16u8).flat_map(|k| (0..=12u8).map(move |m| (k, m)));
-        shapes.filter_map(|(k, m)| Geometry::new(k, m).ok())
+        let shapes = (1..=16u8).flat_map(|data| (0..=12u8).map(move |parity| (data, parity)));
+        shapes.filter_map(|(data, parity)| Geometry::new(data, parity).ok())
     }
 
     fn random_bytes(len: usize, seed: usize) -> Vec<u8> {
@@ -221,7 +222,7 @@ mod tests {
     #[test]
     fn parity_matches_reference_for_all_geometries_and_kernels() {
         for kernel in Kernel::available() {
-            for geometry in geometries().filter(|g| g.parity() > 0) {
+            for geometry in geometries().filter(|geometry| geometry.parity() > 0) {
                 let codec = Codec::with_kernel(geometry, kernel);
                 let oracle = ReedSolomon::new(geometry.data(), geometry.parity()).unwrap();
                 for len in [1, 63, 64, 65, 171, 2048] {
@@ -239,10 +240,11 @@ mod tests {
 
     #[test]
     fn without_parity_nothing_is_coded_and_shards_are_copied() {
-        for geometry in geometries().filter(|g| g.parity() == 0) {
+        for geometry in geometries().filter(|geometry| geometry.parity() == 0) {
             let codec = Codec::new(geometry);
             let shards = stripe(&codec, 100);
-            let present: Vec<Option<&[u8]>> = shards.iter().map(|s| Some(s.as_slice())).collect();
+            let present: Vec<Option<&[u8]>> =
+                shards.iter().map(|shard| Some(shard.as_slice())).collect();
             let all: Vec<usize> = (0..geometry.drives()).collect();
             assert_eq!(rebuilt(&codec, &present, &all, 100), Ok(shards));
         }
@@ -250,7 +252,7 @@ mod tests {
 
     #[test]
     fn rebuilds_if_and_only_if_k_shards_remain() {
-        for geometry in geometries().filter(|g| g.drives() <= 8) {
+        for geometry in geometries().filter(|geometry| geometry.drives() <= 8) {
             let codec = Codec::new(geometry);
             let shards = stripe(&codec, 67);
             for lost in 0u32..1 << geometry.drives() {
@@ -260,7 +262,7 @@ mod tests {
                 let present: Vec<Option<&[u8]>> = shards
                     .iter()
                     .enumerate()
-                    .map(|(i, s)| (!missing.contains(&i)).then_some(s.as_slice()))
+                    .map(|(i, shard)| (!missing.contains(&i)).then_some(shard.as_slice()))
                     .collect();
                 let result = rebuilt(&codec, &present, &missing, 67);
                 if missing.len() > geometry.parity() {
@@ -308,7 +310,7 @@ mod tests {
             losses in prop::collection::vec(any::<prop::sample::Index>(), 8),
             len in 1usize..700,
         ) {
-            let all: Vec<Geometry> = geometries().filter(|g| g.drives() > 8 && g.parity() > 0).collect();
+            let all: Vec<Geometry> = geometries().filter(|geometry| geometry.drives() > 8 && geometry.parity() > 0).collect();
             let codec = Codec::new(all[shape % all.len()]);
             let geometry = codec.geometry();
             let shards = stripe(&codec, len);
@@ -317,7 +319,7 @@ mod tests {
             missing.sort_unstable();
             missing.dedup();
             let present: Vec<Option<&[u8]>> =
-                shards.iter().enumerate().map(|(i, s)| (!missing.contains(&i)).then_some(s.as_slice())).collect();
+                shards.iter().enumerate().map(|(i, shard)| (!missing.contains(&i)).then_some(shard.as_slice())).collect();
             let expected: Vec<Vec<u8>> = missing.iter().map(|i| shards[*i].clone()).collect();
             assert_eq!(rebuilt(&codec, &present, &missing, len), Ok(expected));
         }

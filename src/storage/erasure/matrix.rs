@@ -60,7 +60,8 @@ pub(crate) fn invert(matrix: &Matrix, size: usize) -> Option<Matrix> {
         let scale = invert_element(work[pivot][pivot])?;
         scale_row(&mut work[pivot], scale);
         scale_row(&mut inverse[pivot], scale);
-        let (pivot_work, pivot_inverse) = (work[pivot], inverse[pivot]);
+        let pivot_work = work[pivot];
+        let pivot_inverse = inverse[pivot];
         for row in (0..size).filter(|row| *row != pivot) {
             let factor = work[row][pivot];
             add_scaled(&mut work[row], factor, &pivot_work);

@@ -84,7 +84,8 @@ fn pattern(shard: usize) -> [u8; SHARD_LEN] {
 }
 
 fn check_code(codec: &Codec, parity_hash: &str) -> Result<(), &'static str> {
-    let (k, n) = (codec.geometry().data(), codec.geometry().drives());
+    let k = codec.geometry().data();
+    let n = codec.geometry().drives();
     let mut shards: Vec<[u8; SHARD_LEN]> = (0..n).map(pattern).collect();
     let (data, parity) = shards.split_at_mut(k);
     let data: Vec<&[u8]> = data.iter().map(|shard| shard.as_slice()).collect();
@@ -186,7 +187,8 @@ mod tests {
     #[test]
     fn parity_vectors_match_reference() {
         for (k, m, hash) in PARITY_VECTORS {
-            let (k, m) = (usize::from(k), usize::from(m));
+            let k = usize::from(k);
+            let m = usize::from(m);
             let mut shards: Vec<Vec<u8>> =
                 (0..k + m).map(|index| pattern(index).to_vec()).collect();
             ReedSolomon::new(k, m).unwrap().encode(&mut shards).unwrap();

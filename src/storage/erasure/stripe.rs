@@ -209,14 +209,14 @@ mod tests {
     }
 
     fn layouts() -> impl Strategy<Value = Layout> {
-        (1u8..=16, any::<u8>(), 0u64..6 * MIB).prop_map(|(k, m, len)| {
-            let max_parity = (16 - k).min(k + 1);
+        (1u8..=16, any::<u8>(), 0u64..6 * MIB).prop_map(|(data, parity, len)| {
+            let max_parity = (16 - data).min(data + 1);
             let m = if max_parity == 0 {
                 0
             } else {
-                m % (max_parity + 1)
+                parity % (max_parity + 1)
             };
-            let geometry = Geometry::new(k, m).unwrap_or(Geometry::new(k, 0).unwrap());
+            let geometry = Geometry::new(data, m).unwrap_or(Geometry::new(data, 0).unwrap());
             // A third of the lengths lie next to a block's edge.
             let len = if len % 3 == 0 {
                 (len / MIB * MIB + len % 5).saturating_sub(2)
@@ -268,7 +268,7 @@ mod tests {
 
         #[test]
         fn whole_objects_are_covered_once(layout in layouts()) {
-            let total: u64 = layout.spans(ByteRange::full(u64::MAX)).map(|s| s.bytes.len() as u64).sum();
+            let total: u64 = layout.spans(ByteRange::full(u64::MAX)).map(|span| span.bytes.len() as u64).sum();
             prop_assert_eq!(total, layout.len);
             prop_assert_eq!(layout.spans(ByteRange::full(u64::MAX)).count() as u64, layout.stripes());
         }

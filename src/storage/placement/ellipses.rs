@@ -11,9 +11,10 @@ pub(crate) const DRIVES_MAX: usize = 65_536;
 ///
 /// Fails if an ellipsis is malformed or reversed, or if there are more than 65,536 results.
 pub fn expand(argument: &str) -> Result<Vec<String>, Error> {
-    match Pattern::is_pattern(argument) {
-        true => Ok(Pattern::parse(argument)?.expand()),
-        false => Ok(vec![argument.to_owned()]),
+    if Pattern::is_pattern(argument) {
+        Ok(Pattern::parse(argument)?.expand())
+    } else {
+        Ok(vec![argument.to_owned()])
     }
 }
 

@@ -52,7 +52,8 @@ pub fn balance_leases(
 /// Returns how many slots each process should hold. The remainder goes to those that already hold
 /// the most.
 fn target_counts(slots: &BTreeMap<LeaseholderId, Vec<Slot>>) -> BTreeMap<LeaseholderId, usize> {
-    let (all, process_count) = (usize::from(Slot::COUNT), slots.len());
+    let all = usize::from(Slot::COUNT);
+    let process_count = slots.len();
     let mut by_count: Vec<_> = slots
         .iter()
         .map(|(owner, owned)| (owned.len(), *owner))
@@ -165,7 +166,8 @@ mod tests {
     /// Returns the maximum number of slots that need not move, by trying every distribution of the
     /// remainder.
     fn max_unmoved(counts: &[usize]) -> usize {
-        let (all, live) = (usize::from(Slot::COUNT), counts.len());
+        let all = usize::from(Slot::COUNT);
+        let live = counts.len();
         let choices = (0u32..1 << live).filter(|more| more.count_ones() as usize == all % live);
         let stay = |more: u32| {
             let share = |at: usize| all / live + usize::from(more & (1 << at) != 0);

@@ -198,7 +198,7 @@ mod tests {
         };
         assert_eq!((chosen(15, 5, None), chosen(15, 5, parity("EC:4"))), (5, 4));
         assert_eq!(
-            [1, 4, 6, 8, 16].map(|it| chosen(16, it, None)),
+            [1, 4, 6, 8, 16].map(|node_drives| chosen(16, node_drives, None)),
             [4, 4, 6, 4, 4]
         );
     }

@@ -33,9 +33,10 @@ pub fn pool_weights(pools: &[PoolCapacity]) -> Vec<u64> {
     };
     let shares = pools.iter().filter_map(usable_permille);
     let spread = shares.clone().max().unwrap_or(0) - shares.min().unwrap_or(0);
-    match spread * u128::from(TOLERANCE_DIVISOR) > 1000 {
-        true => pools.iter().map(PoolCapacity::usable).collect(),
-        false => pools.iter().map(|capacity| capacity.total).collect(),
+    if spread * u128::from(TOLERANCE_DIVISOR) > 1000 {
+        pools.iter().map(PoolCapacity::usable).collect()
+    } else {
+        pools.iter().map(|capacity| capacity.total).collect()
     }
 }
 
@@ -141,7 +142,8 @@ mod tests {
             free,
             stored,
         };
-        let (empty, removed) = (capacity(100, 100, 0), PoolCapacity::default());
+        let empty = capacity(100, 100, 0);
+        let removed = PoolCapacity::default();
         assert_eq!(
             pool_weights(&[capacity(100, 10, 85), empty, removed]),
             [100, 100, 0]
@@ -216,7 +218,8 @@ mod tests {
             weights in proptest::collection::vec(0u64..1000, 5),
         ) {
             let moved = plan_slot_moves(&before, &[], &weights);
-            let (now, then) = (counts(&before, 5), counts(&apply_moves(&before, &moved), 5));
+            let now = counts(&before, 5);
+            let then = counts(&apply_moves(&before, &moved), 5);
             prop_assert_eq!(&then, &counts(&assign_pools(&weights), 5));
             let more: i128 = then.iter().zip(&now).map(|(then, now)| (then - now).max(0)).sum();
             prop_assert_eq!(moved.len() as i128, more);

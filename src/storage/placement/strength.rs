@@ -51,7 +51,8 @@ impl PoolStrength {
 
 impl fmt::Display for PoolStrength {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (drives, nodes) = (self.drives, self.nodes_for_reads);
+        let drives = self.drives;
+        let nodes = self.nodes_for_reads;
         write!(f, "{drives} drive and {nodes} node failures")?;
         if self.nodes_for_writes < nodes {
             write!(f, " ({} for writes)", self.nodes_for_writes)?;

@@ -365,7 +365,8 @@ impl From<&WatermarkUpdate> for proto::Watermarks {
             complete: mark.complete,
         };
         let floor = |(slot, epoch): &(Slot, Epoch)| {
-            let (slot, epoch) = (*slot, *epoch);
+            let slot = *slot;
+            let epoch = *epoch;
             Fence { slot, epoch }.into()
         };
         Self {

@@ -279,7 +279,8 @@ mod tests {
 
     #[test]
     fn single_node_chooses_its_own_value() {
-        let (mut acceptor, mut proposer) = (Acceptor::default(), proposer(1, 1, "a"));
+        let mut acceptor = Acceptor::default();
+        let mut proposer = proposer(1, 1, "a");
         let prepare = proposer.start_round(&mut acceptor);
         let promise = acceptor.handle(&prepare);
         let ProposerAction::Broadcast(accept) = proposer.handle_response(NodeId::new(1), promise)
@@ -372,7 +373,8 @@ mod tests {
 
     #[test]
     fn preempted_proposer_retries_with_higher_round() {
-        let (mut acceptor, mut proposer) = (Acceptor::default(), proposer(1, 3, "a"));
+        let mut acceptor = Acceptor::default();
+        let mut proposer = proposer(1, 3, "a");
         proposer.start_round(&mut acceptor);
         let rejected = |promised| PaxosResponse::Rejected(proposal_id(1, 1), Some(promised));
         let first = proposer.handle_response(NodeId::new(2), rejected(proposal_id(5, 2)));
@@ -391,7 +393,8 @@ mod tests {
 
     #[test]
     fn faulty_peer_cannot_overflow_round() {
-        let (mut acceptor, mut proposer) = (Acceptor::default(), proposer(1, 3, "a"));
+        let mut acceptor = Acceptor::default();
+        let mut proposer = proposer(1, 3, "a");
         let response = acceptor.handle(&PaxosRequest::Prepare(proposal_id(u64::MAX, 2)));
         assert_eq!(
             response,

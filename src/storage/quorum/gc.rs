@@ -34,7 +34,9 @@ pub fn collectable_tombstones(
 ) -> Vec<Vec<(SequenceNumber, SequenceNumber)>> {
     let tombstones = versions.iter().filter(|version| version.is_tombstone());
     // The number of records of each deleted version, on all drives together.
-    let mut copies: BTreeMap<_, usize> = tombstones.map(|it| (it.header.version, 0)).collect();
+    let mut copies: BTreeMap<_, usize> = tombstones
+        .map(|tombstone| (tombstone.header.version, 0))
+        .collect();
     for record in (0..responses.drives()).flat_map(|drive_index| responses.records_of(drive_index))
     {
         copies
@@ -82,7 +84,9 @@ pub fn discardable_records(
     let headers = history.versions.iter().map(|version| &version.header);
     let newest: BTreeMap<_, _> = headers.map(|header| (header.version, header)).collect();
     let is_superseded = |drive_index: usize, record: &RecordHeader| {
-        let newer = newest.get(&record.version).filter(|it| it.seq > record.seq);
+        let newer = newest
+            .get(&record.version)
+            .filter(|newest| newest.seq > record.seq);
         newer.is_some_and(|newer| responses.drives_with(newer).contains(drive_index))
     };
     let is_on_voter = |record: &RecordHeader| {
@@ -206,7 +210,8 @@ mod tests {
 
     #[test]
     fn collection_includes_records_voided_by_deleted_version() {
-        let (first, second) = (versioned(1, 2).at(1), versioned(1, 2).after(9, 1));
+        let first = versioned(1, 2).at(1);
+        let second = versioned(1, 2).after(9, 1);
         let void = versioned(1, 2).after(5, 1);
         let deletion = deleted(second, 10);
         let records = [marked(deletion), marked(first)];
@@ -219,7 +224,8 @@ mod tests {
 
     #[test]
     fn collection_waits_while_another_version_is_undecided() {
-        let (first, second) = (versioned(1, 2).at(1), versioned(1, 2).after(9, 1));
+        let first = versioned(1, 2).at(1);
+        let second = versioned(1, 2).after(9, 1);
         let deletion = deleted(first, 4);
         let records = [unmarked(second), marked(deletion)];
         let responses = votes(&[Some(&records[1..]), Some(&records), Some(&records[1..])]);

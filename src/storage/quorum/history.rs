@@ -187,7 +187,8 @@ pub(crate) fn candidates(records: &[MergedRecord], states: &[CommitState]) -> Ve
             if *state == CommitState::Void {
                 continue;
             }
-            let (created_seq, state) = (record.header.created_seq, *state);
+            let created_seq = record.header.created_seq;
+            let state = *state;
             let candidate = Candidate {
                 newest: index,
                 state,
@@ -255,7 +256,8 @@ mod tests {
 
     #[test]
     fn committed_version_voids_later_version_that_skipped_it() {
-        let (older, later) = (versioned(1, 2).after(5, 1), versioned(1, 2).after(7, 1));
+        let older = versioned(1, 2).after(5, 1);
+        let later = versioned(1, 2).after(7, 1);
         let records = [unmarked(later), marked(updated(older, 9))];
         assert_eq!(classify(&records)[0], CommitState::Void);
         let follows = [unmarked(versioned(1, 2).after(7, 5)), marked(older)];

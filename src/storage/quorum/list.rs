@@ -108,7 +108,9 @@ fn unanimous_current<'a, I>(
 where
     I: Iterator<Item = (&'a RecordHeader, bool)> + Clone,
 {
-    let (mut header, mut copies, mut committed): (Option<&RecordHeader>, _, _) = (None, 0, false);
+    let mut header: Option<&RecordHeader> = None;
+    let mut copies = 0;
+    let mut committed = false;
     for records in scans.iter().flatten() {
         let mut records = records.clone();
         let (first, marked) = records.next()?;
@@ -138,7 +140,9 @@ where
 {
     let mut iters: Vec<I> = scans.iter().flatten().cloned().collect();
     let copies = iters.len();
-    let (mut versions, mut last, mut recreatable) = (Vec::new(), None, BTreeSet::new());
+    let mut versions = Vec::new();
+    let mut last = None;
+    let mut recreatable = BTreeSet::new();
     if copies < drives - drives / 2 {
         return None;
     }
@@ -200,7 +204,8 @@ mod tests {
 
     #[test]
     fn key_is_included_omitted_or_undecided() {
-        let (old, new) = (null(2, 2).at(1), null(2, 2).at(2));
+        let old = null(2, 2).at(1);
+        let new = null(2, 2).at(2);
         let tombstone = deleted(new, 3);
         let hidden = marker(versioned(2, 2).at(3));
         let two = |record: ReplicaRecord| vec![Some(vec![record]), Some(vec![record]), None, None];
@@ -255,7 +260,8 @@ mod tests {
 
     #[test]
     fn lists_all_versions_or_is_undecided() {
-        let (first, last) = (null(2, 2).at(1), versioned(2, 2).after(5, 1));
+        let first = null(2, 2).at(1);
+        let last = versioned(2, 2).after(5, 1);
         let hidden = marker(versioned(2, 2).after(7, 5));
         let tombstone = deleted(last, 8);
         let two = |records: &[RecordHeader]| {

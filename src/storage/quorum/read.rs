@@ -325,8 +325,10 @@ mod tests {
 
     #[test]
     fn returns_newest_if_on_write_quorum_or_marked_and_unanimous() {
-        let (old, new) = (null(1, 2).at(1), null(1, 2).at(2));
-        let (f, s) = ([unmarked(new), marked(old)], [marked(new)]);
+        let old = null(1, 2).at(1);
+        let new = null(1, 2).at(2);
+        let f = [unmarked(new), marked(old)];
+        let s = [marked(new)];
         assert_eq!(
             returned_header(read_current(&[Some(&f), Some(&f), None])),
             Some(new)
@@ -336,7 +338,8 @@ mod tests {
             Some(new)
         );
         let wide = null(2, 2).at(2);
-        let (f, s4) = ([unmarked(wide)], [marked(wide)]);
+        let f = [unmarked(wide)];
+        let s4 = [marked(wide)];
         assert_eq!(
             returned_header(read_current(&[Some(&f), Some(&s4), None, None])),
             Some(wide)
@@ -361,8 +364,10 @@ mod tests {
 
     #[test]
     fn counterexample_4_does_not_fall_back_to_older_record() {
-        let (old, new) = (null(1, 2).at(1), null(1, 2).at(2));
-        let (both, older) = ([unmarked(new), unmarked(old)], [unmarked(old)]);
+        let old = null(1, 2).at(1);
+        let new = null(1, 2).at(2);
+        let both = [unmarked(new), unmarked(old)];
+        let older = [unmarked(old)];
         let per_drive = [Some(both.as_slice()), Some(older.as_slice()), None];
         assert_eq!(read_current(&per_drive), ReadDecision::Wait);
         let mut responses = votes(&per_drive);
@@ -437,7 +442,8 @@ mod tests {
 
     #[test]
     fn previous_version_becomes_current_after_deletion() {
-        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
+        let first = versioned(1, 2).at(1);
+        let last = versioned(1, 2).after(5, 1);
         let tombstone = marked(deleted(last, 8));
         let records = [tombstone, marked(first)];
         assert_eq!(
@@ -473,7 +479,8 @@ mod tests {
 
     #[test]
     fn truncated_responses_do_not_decide_older_versions() {
-        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
+        let first = versioned(1, 2).at(1);
+        let last = versioned(1, 2).after(5, 1);
         let tombstone = marked(deleted(last, 8));
         let mut responses = votes(&[
             Some(&[tombstone, marked(first)]),
@@ -520,13 +527,15 @@ mod tests {
 
     #[test]
     fn reread_does_not_decide_other_versions() {
-        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
+        let first = versioned(1, 2).at(1);
+        let last = versioned(1, 2).after(5, 1);
         let tombstone = deleted(null(1, 2).after(5, 1), 5);
         for (newest, older) in [
             (tombstone, marked(first)),
             (last, unmarked(updated(first, 8))),
         ] {
-            let (both, one) = ([marked(newest), older], [older]);
+            let both = [marked(newest), older];
+            let one = [older];
             let mut responses = votes(&[Some(&both), Some(&one), None]);
             responses.add_failure(2);
             assert_eq!(
@@ -549,7 +558,8 @@ mod tests {
     #[test]
     fn counterexample_17_rebuilding_drive_does_not_cover_older_versions() {
         // Drive 2 responded before either version was written, and drive 0 missed the first.
-        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(2, 1));
+        let first = versioned(1, 2).at(1);
+        let last = versioned(1, 2).after(2, 1);
         for rebuilding in [vec![unmarked(last), unmarked(first)], vec![unmarked(last)]] {
             let mut responses = votes(&[Some(&[unmarked(last)]), None, Some(&[])]);
             responses.add_rebuilding(1, rebuilding);
@@ -568,7 +578,8 @@ mod tests {
 
     #[test]
     fn returns_versions_only_if_all_are_decided() {
-        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(9, 1));
+        let first = versioned(1, 2).at(1);
+        let last = versioned(1, 2).after(9, 1);
         let void = versioned(1, 2).after(5, 1);
         let tombstone = deleted(versioned(1, 2).after(3, 1), 4);
         let records = [

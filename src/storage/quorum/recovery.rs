@@ -292,8 +292,11 @@ mod tests {
 
     #[test]
     fn record_is_adopted_recommitted_skipped_or_awaited() {
-        let (old, new) = (null(2, 2).at(1), null(2, 2).at(2));
-        let (o, n, no) = ([marked(old)], [unmarked(new)], [unmarked(new), marked(old)]);
+        let old = null(2, 2).at(1);
+        let new = null(2, 2).at(2);
+        let o = [marked(old)];
+        let n = [unmarked(new)];
+        let no = [unmarked(new), marked(old)];
         let s = [marked(new)];
         // Rule 3a: marked on any drive, or present on W = 3.
         for per_drive in [
@@ -327,7 +330,8 @@ mod tests {
 
     #[test]
     fn prev_confirms_only_record_that_created_a_version() {
-        let (first, next) = (versioned(2, 2).after(1, 0), versioned(2, 2).after(3, 2));
+        let first = versioned(2, 2).after(1, 0);
+        let next = versioned(2, 2).after(3, 2);
         let interrupted = RecordHeader {
             seq: seq_at(2),
             ..first
@@ -398,8 +402,10 @@ mod tests {
 
     #[test]
     fn unreadable_record_is_void_only_if_never_committed() {
-        let (old, new) = (null(3, 1).at(1), null(3, 1).at(2));
-        let (o, no) = ([marked(old)], [unmarked(new), marked(old)]);
+        let old = null(3, 1).at(1);
+        let new = null(3, 1).at(2);
+        let o = [marked(old)];
+        let no = [unmarked(new), marked(old)];
         let per_drive = [
             Some(no.as_slice()),
             Some(&no),
@@ -453,7 +459,8 @@ mod tests {
 
     #[test]
     fn counterexample_3_falls_back_to_retained_record() {
-        let (old, new) = (null(3, 2).at(1), null(3, 2).at(2));
+        let old = null(3, 2).at(1);
+        let new = null(3, 2).at(2);
         let both = [unmarked(new), unmarked(old)];
         let kept = recover(&[
             Some(&both),
@@ -538,7 +545,8 @@ mod tests {
     fn counterexample_14_decides_newer_conflicting_record_first() {
         // One version was recommitted in epoch 3. The other was written in epoch 2, which had
         // missed the first.
-        let (older, later) = (versioned(1, 2).after(5, 1), versioned(1, 2).after(7, 1));
+        let older = versioned(1, 2).after(5, 1);
+        let later = versioned(1, 2).after(7, 1);
         let recommitted = updated(older, 9);
         let per_drive = [Some([unmarked(later)]), Some([unmarked(recommitted)]), None];
         let per_drive = per_drive
@@ -587,8 +595,10 @@ mod tests {
 
     #[test]
     fn predecessor_of_committed_version_is_committed() {
-        let (first, last) = (versioned(2, 2).at(1), versioned(2, 2).after(9, 1));
-        let (l, both) = ([marked(last)], [marked(last), unmarked(first)]);
+        let first = versioned(2, 2).at(1);
+        let last = versioned(2, 2).after(9, 1);
+        let l = [marked(last)];
+        let both = [marked(last), unmarked(first)];
         let found = decide_recovery(
             &votes(&[Some(&both), Some(&l), Some(&l), None]),
             VersionSelector::All,
@@ -598,7 +608,8 @@ mod tests {
 
     #[test]
     fn updating_older_version_does_not_make_it_current() {
-        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
+        let first = versioned(1, 2).at(1);
+        let last = versioned(1, 2).after(5, 1);
         let records = [marked(last), marked(updated(first, 8)), unmarked(first)];
         let found = history(decide_recovery(
             &votes(&[Some(&records), Some(&records), None]),
@@ -624,7 +635,8 @@ mod tests {
 
     #[test]
     fn reads_all_versions_if_responses_are_truncated() {
-        let (first, last) = (versioned(1, 2).at(1), versioned(1, 2).after(5, 1));
+        let first = versioned(1, 2).at(1);
+        let last = versioned(1, 2).after(5, 1);
         let removed = [marked(deleted(last, 8)), marked(last), unmarked(first)];
         let stopped = [marked(last)];
         let wide = recover(&[Some(&removed[..1]), Some(&stopped), None]);

@@ -343,7 +343,8 @@ mod tests {
 
     #[test]
     fn merge_counts_each_record_once_per_drive() {
-        let (old, new) = (null(1, 2).at(1), null(1, 2).at(2));
+        let old = null(1, 2).at(1);
+        let new = null(1, 2).at(2);
         let mut responses = QuorumResponses::new(3);
         responses.add_vote(0, replicas(&[(new, false), (old, true)]));
         responses.add_rebuilding(2, replicas(&[(new, true)]));
@@ -390,7 +391,8 @@ mod tests {
 
     #[test]
     fn truncated_response_does_not_cover_older_versions() {
-        let (old, new) = (versioned(1, 2).at(1), versioned(1, 2).at(5));
+        let old = versioned(1, 2).at(1);
+        let new = versioned(1, 2).at(5);
         let mut responses = QuorumResponses::new(3);
         responses.add_vote(0, replicas(&[(new, true)]));
         responses.add_vote(1, replicas(&[(new, false), (old, false)]));

@@ -236,7 +236,8 @@ mod tests {
         #[test]
         fn watermarks_match_reference_model(steps in proptest::collection::vec(any::<(u8, u8)>(), 0..200)) {
             let mut sequencer = new_sequencer();
-            let (mut uncommitted, mut incomplete) = (BTreeSet::new(), BTreeSet::new());
+            let mut uncommitted = BTreeSet::new();
+            let mut incomplete = BTreeSet::new();
             let mut last = 0;
             for (step, pick) in steps {
                 let sequence = u64::from(pick) % (last + 1);
@@ -258,8 +259,8 @@ mod tests {
                     }
                     _ => {
                         sequencer.mark_complete_through(sequence);
-                        uncommitted.retain(|one| *one > sequence);
-                        incomplete.retain(|one| *one > sequence);
+                        uncommitted.retain(|pending| *pending > sequence);
+                        incomplete.retain(|pending| *pending > sequence);
                     }
                 }
                 let watermark = |set: &BTreeSet<u64>| set.first().map_or(last, |first| first - 1);

@@ -83,7 +83,8 @@ fn presume(
     unreadable: &[SequenceNumber],
     read_only: bool,
 ) -> RecoveryDecision {
-    let (mut responses, mut presumed) = (Cow::Borrowed(responses), Vec::new());
+    let mut responses = Cow::Borrowed(responses);
+    let mut presumed = Vec::new();
     loop {
         let blocking = match decide_recovery_excluding(&responses, VersionSelector::All, unreadable)
         {
@@ -129,9 +130,10 @@ fn rewrite(
             .iter()
             .copied()
             .filter_map(&map);
-        match responses.voters().contains(drive_index) {
-            true => rewritten.add_vote(drive_index, records.collect()),
-            false => rewritten.add_rebuilding(drive_index, records.collect()),
+        if responses.voters().contains(drive_index) {
+            rewritten.add_vote(drive_index, records.collect());
+        } else {
+            rewritten.add_rebuilding(drive_index, records.collect());
         }
     }
     rewritten
@@ -150,7 +152,8 @@ mod tests {
 
     #[test]
     fn undecidable_overwrite_hides_but_retains_previous_record() {
-        let (old, new) = (null(3, 1).at(1), null(3, 1).at(2));
+        let old = null(3, 1).at(1);
+        let new = null(3, 1).at(2);
         let records = [unmarked(new), marked(old)];
         let responses = votes(&[Some(&records), Some(&records), None, None]);
         assert_eq!(

@@ -175,9 +175,10 @@ impl ErasureSet {
             is_readable
                 && (healthy.len() >= header.write_quorum() || needs_reencoding(self, &header))
         };
-        match quorum::can_start_commit(healthy.intersection(ready).len(), &header) || can_repair() {
-            true => Ok(header.write_set),
-            false => Err(self.write_error(header.kind)),
+        if quorum::can_start_commit(healthy.intersection(ready).len(), &header) || can_repair() {
+            Ok(header.write_set)
+        } else {
+            Err(self.write_error(header.kind))
         }
     }
 }
@@ -347,7 +348,8 @@ impl PendingCommit {
     /// Waits for responses. Returns `None` if required drives stall and the others can commit the
     /// version with another write set.
     async fn next_responses(&mut self) -> Option<Vec<IndexedResponse<CommitAck>>> {
-        let (header, missing) = (&self.payload.record.header, self.tally.missing_acks());
+        let header = &self.payload.record.header;
+        let missing = self.tally.missing_acks();
         if header.write_quorum() == header.geometry.write_quorum_min() {
             return Some(self.responses.next(missing).await);
         }
@@ -409,9 +411,10 @@ impl PendingCommit {
         if matches!(error, drive::Error::NotStaged(_)) {
             self.payload.ready.remove(drive_index);
         }
-        match is_rule_disabled(ProtocolRule::CountOnlySuccesses) {
-            true => self.tally.add_ack(drive_index),
-            false => self.tally.add_failure(drive_index),
+        if is_rule_disabled(ProtocolRule::CountOnlySuccesses) {
+            self.tally.add_ack(drive_index);
+        } else {
+            self.tally.add_failure(drive_index);
         }
         self.failed.push(drive_index);
     }
@@ -486,7 +489,8 @@ impl PendingCommit {
 
     /// Resends the record to the drives that failed, or replaces it if they are required and down.
     async fn retry(&mut self) {
-        let (header, ready) = (self.payload.record.header, self.payload.ready);
+        let header = self.payload.record.header;
+        let ready = self.payload.ready;
         let failed: DriveMask = self.failed.iter().copied().collect();
         let failed_before = self.failed_before.replace(failed);
         if failed_before.is_some() || self.can_reach_quorum() {
@@ -536,7 +540,8 @@ impl PendingCommit {
 
     /// Replaces the record with one that has more parity, if only that can commit.
     async fn reencode(&mut self) -> bool {
-        let (set, payload) = (&self.set, &self.payload);
+        let set = &self.set;
+        let payload = &self.payload;
         if !needs_reencoding(set, &payload.record.header) {
             return false;
         }
@@ -653,7 +658,8 @@ impl PendingCommit {
 
     /// After the last response, marks the record as fully replicated or queues its key for heal.
     fn close(&self) {
-        let (slot, seq) = (self.lease.fence.slot, self.payload.record.header.seq);
+        let slot = self.lease.fence.slot;
+        let seq = self.payload.record.header.seq;
         if self.failed.is_empty() {
             // The mark has no effect once the lease has ended.
             debug_assert!(

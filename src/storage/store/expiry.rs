@@ -93,12 +93,10 @@ impl ErasureSet {
         if has_late_successor(headers)
             && load(0)
                 .await?
-                .is_some_and(|it| it.receipts.contains(&Receipt::EXPIRY))
+                .is_some_and(|metadata| metadata.receipts.contains(&Receipt::EXPIRY))
         {
-            let (kind, rule) = (
-                ActionKind::RemoveDeleteMarker,
-                evaluation.rules.iter().next(),
-            );
+            let kind = ActionKind::RemoveDeleteMarker;
+            let rule = evaluation.rules.iter().next();
             return Ok(Vec::from_iter(rule.map(|rule| Action {
                 kind,
                 index: 0,
@@ -114,11 +112,13 @@ impl ErasureSet {
             actions = evaluation.due_actions(key, headers, tags_of);
         }
         if let Some(source) = self.replicating_source(loc) {
-            let (object, mut allowed) = ((loc.record_key.bucket(), key), Vec::new());
+            let object = (loc.record_key.bucket(), key);
+            let mut allowed = Vec::new();
             for action in actions {
                 let header = headers.get(action.index).ok_or(Error::Damaged)?;
                 let is_queued = |target| self.may_have_entries(loc, target);
-                let is_replicated = |it| !source.is_unreplicated(object, header, &it, &is_queued);
+                let is_replicated =
+                    |metadata| !source.is_unreplicated(object, header, &metadata, &is_queued);
                 if action.kind == ActionKind::AddDeleteMarker
                     || load(action.index).await?.is_some_and(is_replicated)
                 {
@@ -135,7 +135,7 @@ impl ErasureSet {
         let is_unprotected = |ObjectMetadata { lock, .. }| {
             let is_retained = lock
                 .retention
-                .is_some_and(|it| it.until > evaluation.clock.now);
+                .is_some_and(|retention| retention.until > evaluation.clock.now);
             !is_retained && lock.legal_hold != Some(true)
         };
         let mut allowed = Vec::new();
@@ -217,7 +217,8 @@ impl ErasureSet {
         let Some((rules, clock)) = self.rules_and_clock(loc.record_key.bucket()) else {
             return Ok(false);
         };
-        let (lease, headers) = (recovered.lease, live_versions(recovered.history.versions));
+        let lease = recovered.lease;
+        let headers = live_versions(recovered.history.versions);
         let evaluation = Evaluation {
             rules: &rules,
             versioning: self.effective_versioning(loc, lease, Versioning::Off)?,

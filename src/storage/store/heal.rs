@@ -164,7 +164,8 @@ pub(crate) async fn heal_and_report(
         set.counters.count_unrecoverable();
     }
     for damage in &damaged {
-        let (object, version) = (set.object_name(record_key), damage.header.version);
+        let object = set.object_name(record_key);
+        let version = damage.header.version;
         match damage.kind {
             DamageKind::Lost => {
                 tracing::error!(object, %version, "object version is unrecoverable: too few valid shards remain");
@@ -211,11 +212,13 @@ fn all_responses_intact(responses: &DriveResponses) -> bool {
 fn is_shadowed(votes: &QuorumResponses, history: &History) -> bool {
     let headers = history.versions.iter().map(|version| version.header);
     let recreatable = headers.filter(|header| !header.has_native_id());
-    let created: BTreeMap<_, _> = recreatable.map(|it| (it.version, it.created_seq)).collect();
+    let created: BTreeMap<_, _> = recreatable
+        .map(|header| (header.version, header.created_seq))
+        .collect();
     let shadows = |record: &RecordHeader| {
         created
             .get(&record.version)
-            .is_some_and(|it| *it < record.created_seq)
+            .is_some_and(|seq| *seq < record.created_seq)
     };
     let mut drive_indices = votes.responded().iter();
     drive_indices.any(|drive_index| {
@@ -229,7 +232,9 @@ fn is_shadowed(votes: &QuorumResponses, history: &History) -> bool {
 impl HealTarget<'_> {
     async fn run(&mut self) -> Result<KeyHealReport, Error> {
         let mut report = KeyHealReport::unknown(self.set.len());
-        let (mut unreadable, mut stale_before, mut held) = (Vec::new(), None, None);
+        let mut unreadable = Vec::new();
+        let mut stale_before = None;
+        let mut held = None;
         let mut rounds = 0;
         while rounds < MAX_ROUNDS + unreadable.len() {
             rounds += 1;
@@ -346,7 +351,8 @@ impl HealTarget<'_> {
         let mut report = KeyHealReport::unknown(self.set.len());
         match clean_up_orphan_part(self.set, record_key, *slot).await {
             Ok(cleanup) if cleanup.done => {
-                (report.stale_after, report.clean) = (DriveMask::NONE, !cleanup.retained)
+                report.stale_after = DriveMask::NONE;
+                report.clean = !cleanup.retained;
             }
             Ok(_) => {}
             // The part stays until every drive can report the records of its object. That must not
@@ -423,9 +429,10 @@ impl HealTarget<'_> {
         let discarded = self
             .cancel_if_contended(&guard, self.discard(lease, &votes, &history, report))
             .await;
-        Ok(match discarded.ok_or(YIELDED_TO_CLIENT)? {
-            true => RoundOutcome::Continue(Some(guard)),
-            false => RoundOutcome::Done,
+        Ok(if discarded.ok_or(YIELDED_TO_CLIENT)? {
+            RoundOutcome::Continue(Some(guard))
+        } else {
+            RoundOutcome::Done
         })
     }
 
@@ -514,19 +521,17 @@ impl HealTarget<'_> {
         report: &mut KeyHealReport,
     ) -> Result<bool, Error> {
         let responses = round.responses;
-        (
-            report.versions,
-            report.healthy,
-            report.lost,
-            report.undecidable,
-        ) = (0, 0, 0, 0);
+        report.versions = 0;
+        report.healthy = 0;
+        report.lost = 0;
+        report.undecidable = 0;
         report.stale_after = DriveMask::all(self.set.len()).without(responses.readable());
         let before = report.repaired;
         *history = self.repair_versions(round, history, report).await?;
         // A rebuilding drive must not count toward quorum while it has records that were removed
         // during its absence.
         let leftovers = quorum::discardable_records(&responses.votes, history);
-        let leftovers = leftovers.iter().map(|it| it.drive_index);
+        let leftovers = leftovers.iter().map(|leftover| leftover.drive_index);
         report.stale_after = report.stale_after.union(leftovers.collect());
         (before..report.repaired).for_each(|_| self.set.counters.count_repair());
         report.clean = all_responses_intact(responses)
@@ -545,7 +550,8 @@ impl HealTarget<'_> {
         version: &DecidedRecord,
         targets: DriveMask,
     ) -> Result<VersionRepair, Error> {
-        let (header, mut repair) = (&version.header, VersionRepair::default());
+        let header = &version.header;
+        let mut repair = VersionRepair::default();
         if responses.votes.drives_with(header).is_empty() && !version.is_tombstone() {
             // The metadata is damaged on every drive that responded.
             repair.lost = responses.votes.responded().len() == self.set.len();
@@ -575,7 +581,8 @@ impl HealTarget<'_> {
                 if self.mode == HealMode::Repair && !writable.is_empty() {
                     // A drive does not let a new record reference a file whose record is gone, so
                     // stale drives get new files.
-                    let (set, budget) = (self.set, Some(&self.set.repair_budget));
+                    let set = self.set;
+                    let budget = Some(&self.set.repair_budget);
                     let payload = rebuild_payload(
                         set,
                         &self.key_ref,
@@ -633,11 +640,15 @@ impl HealTarget<'_> {
             }
         }
         let mut discarded = 0;
-        for it in quorum::discardable_records(votes, history) {
+        for discardable in quorum::discardable_records(votes, history) {
             let succeeded = self
-                .discard_on(lease.fence, &[it.drive_index], &it.records)
+                .discard_on(
+                    lease.fence,
+                    &[discardable.drive_index],
+                    &discardable.records,
+                )
                 .await;
-            discarded += succeeded * it.records.len();
+            discarded += succeeded * discardable.records.len();
         }
         report.discarded_records += u64::try_from(discarded).unwrap_or(0);
         discarded > 0

@@ -280,9 +280,10 @@ impl<V: ListView> SetListing<V> {
         let Some([source, target]) = relocation_sets(&ObjectKey::parse(key)?) else {
             return Ok(None);
         };
-        let in_source = match source.number == self.scan.set.number {
-            true => None,
-            false => self.read_key(&source, request, key).await?,
+        let in_source = if source.number == self.scan.set.number {
+            None
+        } else {
+            self.read_key(&source, request, key).await?
         };
         let in_target = self.read_key(&target, request, key).await?;
         Ok(in_source.into_iter().chain(in_target).reduce(V::merge))

@@ -59,7 +59,9 @@ impl ErasureSet {
             });
         }
         if matches!(header.location, DataLocation::File | DataLocation::Parts)
-            && history.current().is_some_and(|it| !it.marked_committed)
+            && history
+                .current()
+                .is_some_and(|current| !current.marked_committed)
         {
             // A new record of a lost version would displace the content retained for a revert.
             let key_ref = KeyRef {
@@ -105,9 +107,10 @@ impl ErasureSet {
             slot: loc.slot,
         };
         if header.location == DataLocation::Inline && needs_reencoding(self, header) {
-            return match may_reencode {
-                true => reencode_in_place(self, &key_ref, header).await,
-                false => Err(self.write_error(header.kind)),
+            return if may_reencode {
+                reencode_in_place(self, &key_ref, header).await
+            } else {
+                Err(self.write_error(header.kind))
             };
         }
         let record = self.load_record(loc, header, responses).await?;

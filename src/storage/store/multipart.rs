@@ -94,7 +94,9 @@ impl<'a> SetUploads<'a> {
         params: &NewUpload,
     ) -> Result<SequenceNumber, Error> {
         let lease = self.set.leaseholder.lease(placeholder.upload.slot)?;
-        let (object, null, zero) = (RecordKind::Object, VersionId::Null, SequenceNumber::ZERO);
+        let object = RecordKind::Object;
+        let null = VersionId::Null;
+        let zero = SequenceNumber::ZERO;
         let mut header = self
             .set
             .shardless_header(object, null, zero, zero, params.now);
@@ -104,7 +106,8 @@ impl<'a> SetUploads<'a> {
         self.set
             .check_committable(&header, DriveMask::all(self.set.len()))?;
         let id = self.set.leaseholder.next_seq(lease)?;
-        (header.created_seq, header.seq) = (id, id);
+        header.created_seq = id;
+        header.seq = id;
         let upload_loc = placeholder.with_id(id);
         let guard = self
             .set
@@ -250,7 +253,8 @@ impl<'a> SetUploads<'a> {
     ) -> Result<Option<(RecordHeader, ObjectMetadata)>, Error> {
         let loc = &upload_loc.object;
         let guard = self.set.leaseholder.lock(&loc.record_key).await?;
-        let (record_key, selector) = (&loc.record_key, VersionSelector::All);
+        let record_key = &loc.record_key;
+        let selector = VersionSelector::All;
         let recovered =
             recover_key_presuming(self.set, &guard, record_key, loc.slot, selector, wait_for)
                 .await?;
@@ -323,18 +327,16 @@ impl<'a> SetUploads<'a> {
         let headers: HashMap<u16, RecordHeader> = headers.into_iter().collect();
         let mut extents = Vec::new();
         for requested in requested {
-            let (loc, invalid) = (
-                upload_loc.part(requested.number),
-                Error::InvalidPart(requested.number),
-            );
+            let loc = upload_loc.part(requested.number);
+            let invalid = Error::InvalidPart(requested.number);
             let header = headers.get(&requested.number).ok_or(invalid.clone())?;
-            let extent = match header.data_id == requested.data {
-                true => requested.clone(),
-                false => first_extent(
-                    &*fetch_record(self.set, &loc.record_key, loc.slot, header).await?,
-                )?,
+            let extent = if header.data_id == requested.data {
+                requested.clone()
+            } else {
+                first_extent(&*fetch_record(self.set, &loc.record_key, loc.slot, header).await?)?
             };
-            let fingerprint = |it: &Extent| (it.size, it.crc, it.md5, it.checksum.clone());
+            let fingerprint =
+                |extent: &Extent| (extent.size, extent.crc, extent.md5, extent.checksum.clone());
             if fingerprint(&extent) != fingerprint(requested) {
                 return Err(invalid);
             }
@@ -560,7 +562,8 @@ impl<'a> SetUploads<'a> {
             .leaseholder
             .lock(&upload_loc.object.record_key)
             .await?;
-        let (guard, lease) = (object_guard.with_outer(guard), resolved.lease);
+        let guard = object_guard.with_outer(guard);
+        let lease = resolved.lease;
         self.set
             .commit_version_locked(&upload_loc.object, guard, lease, &change, &content)
             .await
@@ -577,7 +580,8 @@ pub(crate) async fn close_upload(
     now: Timestamp,
 ) -> Result<(), Error> {
     let tombstone = set.tombstone_header(&resolved.upload.header, now);
-    let (lease, empty) = (resolved.lease, ObjectMetadata::default());
+    let lease = resolved.lease;
+    let empty = ObjectMetadata::default();
     set.commit_shardless(&upload_loc.upload, guard.clone(), lease, tombstone, &empty)
         .await?;
     set.under_replicated

@@ -175,12 +175,13 @@ pub(crate) struct LeasePin {
 
 impl LeasePin {
     pub(crate) fn new(set: &Arc<ErasureSet>, slot: Slot) -> Result<Self, Error> {
-        match set.leaseholder.pin(slot) {
-            true => Ok(Self {
+        if set.leaseholder.pin(slot) {
+            Ok(Self {
                 set: Arc::clone(set),
                 slot,
-            }),
-            false => Err(NOT_LEASEHOLDER),
+            })
+        } else {
+            Err(NOT_LEASEHOLDER)
         }
     }
 }

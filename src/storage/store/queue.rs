@@ -111,7 +111,7 @@ impl DurableQueue {
         (self.is_key_loaded(state, id) || is_rule_disabled(ProtocolRule::QueueLoadsBeforeDelivery))
             && self
                 .sets_of(id)
-                .all(|it| it.leaseholder.holds(id.change.slot))
+                .all(|set| set.leaseholder.holds(id.change.slot))
     }
 
     /// Removes an entry from the backlog, and soon from the drives.
@@ -142,8 +142,10 @@ impl DurableQueue {
         };
         QueueProgress {
             leases: leases.collect(),
-            pending: backlogs().map(|it| it.len()).sum(),
-            oldest: backlogs().filter_map(|it| it.oldest_change()).min(),
+            pending: backlogs().map(|backlog| backlog.len()).sum(),
+            oldest: backlogs()
+                .filter_map(|backlog| backlog.oldest_change())
+                .min(),
         }
     }
 
@@ -162,7 +164,8 @@ impl DurableQueue {
             (purged, slots)
         };
         if purged > 0 {
-            let (target, entries) = (self.backlog.describe(target), purged);
+            let target = self.backlog.describe(target);
+            let entries = purged;
             tracing::warn!(target, entries, "purged undelivered queue entries");
         }
         self.flush().await;
@@ -179,7 +182,9 @@ impl DurableQueue {
         let snapshots: Vec<_> = {
             let state = self.backlog.state.lock();
             let targets = state.targets.iter();
-            targets.map(|(id, it)| (*id, it.snapshot())).collect()
+            targets
+                .map(|(id, backlog)| (*id, backlog.snapshot()))
+                .collect()
         };
         let with_name = |(target, stats): (TargetId, TargetStats)| {
             let name = self.backlog.target_name(target);

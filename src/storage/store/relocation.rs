@@ -128,7 +128,8 @@ impl KeyRelocation {
         source: &RelocationSide<'_>,
         target: &RelocationSide<'_>,
     ) -> Result<&Arc<ErasureSet>, Error> {
-        let (in_source, in_target) = (source.live_versions(), target.live_versions());
+        let in_source = source.live_versions();
+        let in_target = target.live_versions();
         let same = |one: &RecordHeader, other: &RecordHeader| {
             (one.version, one.created_seq) == (other.version, other.created_seq)
         };
@@ -152,7 +153,8 @@ impl KeyRelocation {
             // started.
             (false, _) => in_target.iter().all(source_has),
             (true, true) => {
-                let (key, slot) = (&self.key, self.location.slot);
+                let key = &self.key;
+                let slot = self.location.slot;
                 is_pinned_by_upload(&self.source, &self.target, self.bucket, key, slot).await?
             }
         };
@@ -197,7 +199,9 @@ impl<'a> RelocationSide<'a> {
             "relocating key is accessed without a pinned lease"
         );
         let guard = set.leaseholder.lock(&loc.record_key).await?;
-        let (record_key, slot, all) = (&loc.record_key, loc.slot, VersionSelector::All);
+        let record_key = &loc.record_key;
+        let slot = loc.slot;
+        let all = VersionSelector::All;
         let from_all =
             recover_key_presuming(set, &guard, record_key, slot, all, WaitFor::AllWithTimeout)
                 .await;
@@ -261,7 +265,8 @@ impl<'a> RelocationSide<'a> {
     /// Commits the versions again unless all drives responded, so that no tombstone on an unread
     /// drive can delete them later.
     async fn recommit_versions(&self, versions: &[RecordHeader]) -> Result<(), Error> {
-        let (responses, lease) = (&self.recovered.responses, self.recovered.lease);
+        let responses = &self.recovered.responses;
+        let lease = self.recovered.lease;
         for header in versions.iter().filter(|_| !self.all_responded) {
             let payload = self
                 .set
@@ -301,11 +306,10 @@ impl<'a> RelocationSide<'a> {
         if !self.all_responded {
             // A version with its own ID voids all versions created between its predecessor and
             // itself.
-            let (version, zero) = (
-                VersionId::Versioned(SequenceNumber::ZERO),
-                SequenceNumber::ZERO,
-            );
-            let (kind, now) = (RecordKind::Tombstone, Timestamp::from_millis(0));
+            let version = VersionId::Versioned(SequenceNumber::ZERO);
+            let zero = SequenceNumber::ZERO;
+            let kind = RecordKind::Tombstone;
+            let now = Timestamp::from_millis(0);
             self.commit(
                 self.set
                     .shardless_header(kind, version, zero, created_seq, now),
@@ -325,7 +329,8 @@ impl<'a> RelocationSide<'a> {
     }
 
     async fn commit(&self, header: RecordHeader) -> Result<(), Error> {
-        let (guard, lease) = (self.guard.clone(), self.recovered.lease);
+        let guard = self.guard.clone();
+        let lease = self.recovered.lease;
         let empty = ObjectMetadata::default();
         let put = self
             .set

@@ -188,8 +188,8 @@ impl DriveResponses {
         header: &RecordHeader,
     ) -> Option<&DriveRecord> {
         let records = self.records.get(drive_index)?.as_ref()?;
-        let newer = |it: &DriveRecord| {
-            (it.header.created_seq, it.header.seq) > (header.created_seq, header.seq)
+        let newer = |record: &DriveRecord| {
+            (record.header.created_seq, record.header.seq) > (header.created_seq, header.seq)
         };
         let found = records.get(records.partition_point(newer));
         found.filter(|response| response.header == *header)
@@ -380,10 +380,8 @@ impl ErasureSet {
         slot: Slot,
         header: &RecordHeader,
     ) -> impl Stream<Item = (usize, Result<DriveRecord, ShardHealth>)> + Unpin + Send {
-        let (header, selector) = (
-            *header,
-            VersionSelector::Exact(header.created_seq, header.seq),
-        );
+        let selector = VersionSelector::Exact(header.created_seq, header.seq);
+        let header = *header;
         let query = |(drive_index, drive): (usize, &Arc<dyn Drive>)| {
             let reply = drive.read_records(RecordsRequest {
                 raise_fence: None,
@@ -447,9 +445,10 @@ impl ErasureSet {
         records: DriveRecords,
     ) {
         let replicas = self.replica_records(request.slot, &records);
-        match self.counts_toward_quorum(drive_index, role) {
-            true => responses.votes.add_vote(drive_index, replicas),
-            false => responses.votes.add_rebuilding(drive_index, replicas),
+        if self.counts_toward_quorum(drive_index, role) {
+            responses.votes.add_vote(drive_index, replicas);
+        } else {
+            responses.votes.add_rebuilding(drive_index, replicas);
         }
         if let Some(slot) = responses.records.get_mut(drive_index) {
             *slot = Some(records.into_iter().map(strip_substitute).collect());

@@ -125,7 +125,8 @@ impl ExtentReader {
         let mut states: FuturesUnordered<_> = drive_indices
             .map(|drive_index| self.check_file(drive_index))
             .collect();
-        let (mut good, mut unknown) = (0, false);
+        let mut good = 0;
+        let mut unknown = false;
         while good < self.geometry.data() {
             match states.next().await.ok_or(missing_shards_error(unknown))? {
                 ShardHealth::Good => good += 1,

@@ -273,7 +273,9 @@ impl Store {
                 _ => None,
             };
             let current = self.lookup_across_pools(&location, |set| async move {
-                let found = set.read_requested(loc, foreign.map(|it| it.id)).await?;
+                let found = set
+                    .read_requested(loc, foreign.map(|foreign| foreign.id))
+                    .await?;
                 found.map(|(header, _)| header).ok_or(Error::NoSuchKey)
             });
             match current.await {

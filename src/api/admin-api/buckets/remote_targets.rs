@@ -56,10 +56,8 @@ impl ReplicationOp {
         path: &str,
         query: &Query,
     ) -> Result<Option<Self>, S3Error> {
-        let (text, is_set) = (
-            |name| query.value(name).unwrap_or_default().to_owned(),
-            |name| query.value(name) == Some("true"),
-        );
+        let text = |name| query.value(name).unwrap_or_default().to_owned();
+        let is_set = |name| query.value(name) == Some("true");
         let kind = match (method.as_str(), path) {
             ("GET", "list-remote-targets") => Kind::ListTargets,
             ("PUT", "set-remote-target") if is_set("update") => {
@@ -74,9 +72,9 @@ impl ReplicationOp {
                 with_completed: is_set("verbose"),
                 with_skipped: is_set("skipped"),
             }),
-            ("GET", "replication/mrf") => {
-                Kind::RecentFailures(Some(text("node")).filter(|it| !matches!(&**it, "" | "all")))
-            }
+            ("GET", "replication/mrf") => Kind::RecentFailures(
+                Some(text("node")).filter(|node| !matches!(&**node, "" | "all")),
+            ),
             _ => return Ok(None),
         };
         let bucket = parse_bucket(&text("bucket"))?;
@@ -106,7 +104,11 @@ impl ReplicationOp {
             Kind::UpdateTarget(names) => set(name, bucket, &replication, Some(&names), ctx).await,
             Kind::RemoveTarget(arn) => {
                 let target = find(&replication, &arn)?;
-                if replication.rules.iter().any(|it| it.rule.target == arn) {
+                if replication
+                    .rules
+                    .iter()
+                    .any(|active| active.rule.target == arn)
+                {
                     return Err(ErrorCode::XMinioAdminRemoteRemoveDisallowed.into());
                 }
                 propose(
@@ -128,13 +130,14 @@ impl ReplicationOp {
                 stream_lines(&ctx.connection, lines)
             }
             Kind::RecentFailures(node) => {
-                let (mut lines, reports) = (Vec::new(), replicator.cluster_reports(name).await);
+                let mut lines = Vec::new();
+                let reports = replicator.cluster_reports(name).await;
                 let reports = reports.iter();
                 let reports =
-                    reports.filter(|it| node.as_ref().is_none_or(|node| *node == it.node));
+                    reports.filter(|report| node.as_ref().is_none_or(|node| *node == report.node));
                 for failure in reports
-                    .flat_map(|it| &it.targets)
-                    .flat_map(|it| &it.recent_failures)
+                    .flat_map(|report| &report.targets)
+                    .flat_map(|target| &target.recent_failures)
                 {
                     lines.extend(to_json(failure)?);
                     lines.push(b'\n');
@@ -178,7 +181,7 @@ fn list(
         let report = reports.iter().find(|report| report.arn == *arn);
         let path = config
             .virtual_hosted
-            .map(|it| if it { "off" } else { "on" });
+            .map(|is_virtual| if is_virtual { "off" } else { "on" });
         BucketTarget {
             source_bucket: name.to_owned(),
             endpoint: config.endpoint.clone(),
@@ -218,7 +221,8 @@ async fn set(
 ) -> Result<AdminResponse, S3Error> {
     let request: BucketTarget = ctx.decrypt_json_body().await?;
     // Clients ask for proxying unless told otherwise, so only an explicit request is rejected.
-    let enables_proxy = updated.is_some_and(|it| it.contains("proxy")) && !request.disable_proxy;
+    let enables_proxy =
+        updated.is_some_and(|fields| fields.contains("proxy")) && !request.disable_proxy;
     if request.replication_sync || enables_proxy {
         return Err(feature_error(unsupported::TARGET_OPTION_MESSAGE));
     }
@@ -259,7 +263,8 @@ async fn set(
         Some(old) => (old.id, old.arn.clone()),
         None => new_identity(&config)?,
     };
-    let (response, config) = (json_response(&arn), Box::new(config));
+    let response = json_response(&arn);
+    let config = Box::new(config);
     propose(
         name,
         bucket,
@@ -308,8 +313,10 @@ fn new_identity(config: &TargetConfig) -> Result<(u64, String), S3Error> {
     let mut random = [0; 16];
     getrandom::fill(&mut random).map_err(|_| ErrorCode::InternalError)?;
     let id = getrandom::u64().map_err(|_| ErrorCode::InternalError)?;
-    let (uuid, region) = (DeploymentId::from_bytes(random), config.region.as_deref());
-    let (region, bucket) = (region.unwrap_or_default(), &config.bucket);
+    let uuid = DeploymentId::from_bytes(random);
+    let region = config.region.as_deref();
+    let region = region.unwrap_or_default();
+    let bucket = &config.bucket;
     // ID 0 marks the delete markers of lifecycle rules.
     Ok((
         id.max(1),
@@ -328,8 +335,9 @@ fn update_config(
         if new.bucket != old.bucket {
             return Err(invalid_argument(OTHER_SERVER_MESSAGE));
         }
-        (config.endpoint, config.secure, config.credential) =
-            (new.endpoint, new.secure, new.credential);
+        config.endpoint = new.endpoint;
+        config.secure = new.secure;
+        config.credential = new.credential;
     }
     if names.contains("path") {
         config.virtual_hosted = new.virtual_hosted;
@@ -345,7 +353,8 @@ fn update_config(
 
 /// Parses the settings of a target, apart from its bucket.
 pub(crate) fn parse_server(request: &BucketTarget) -> Result<TargetConfig, S3Error> {
-    let (credentials, endpoint) = (&request.credentials, &request.endpoint);
+    let credentials = &request.credentials;
+    let endpoint = &request.endpoint;
     let texts = [
         endpoint,
         &request.region,
@@ -359,7 +368,7 @@ pub(crate) fn parse_server(request: &BucketTarget) -> Result<TargetConfig, S3Err
     } else if !request
         .region
         .bytes()
-        .all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     {
         "The region may contain only letters, digits, hyphens and underscores."
     } else if credentials.access_key.is_empty() || !credentials.session_token.is_empty() {

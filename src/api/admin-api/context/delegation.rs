@@ -59,11 +59,12 @@ pub(crate) fn may_export(key: &ServiceAccount, ctx: &AdminContext) -> bool {
 pub(crate) fn check_owner(key: &ServiceAccount, ctx: &AdminContext) -> Result<(), S3Error> {
     let is_root = matches!(ctx.requester.identity(), Identity::Root(_));
     let is_root = is_root && ctx.account_name() == ctx.root_access_key();
-    match key.owner.is_some() || is_root || ctx.is_primary_site() {
-        true => Ok(()),
-        false => Err(denied(
+    if key.owner.is_some() || is_root || ctx.is_primary_site() {
+        Ok(())
+    } else {
+        Err(denied(
             "Only root can manage root's service accounts. Sign with the root credential.",
-        )),
+        ))
     }
 }
 
@@ -131,14 +132,16 @@ pub(crate) fn check_may_grant(ctx: &AdminContext) -> Result<(), S3Error> {
     let identity = ctx.requester.identity();
     let limits = CredentialLimits::of_caller(ctx);
     // Users of an identity provider have no credential other than a session.
-    let is_external = identity.session().is_some_and(|it| match &it.owner {
-        Owner::Federated(..) => true,
-        Owner::User(name) => {
-            let user = ctx.state.identities.users.get(name);
-            user.is_some_and(|user| user.login.is_some())
-        }
-        Owner::Root => false,
-    });
+    let is_external = identity
+        .session()
+        .is_some_and(|session| match &session.owner {
+            Owner::Federated(..) => true,
+            Owner::User(name) => {
+                let user = ctx.state.identities.users.get(name);
+                user.is_some_and(|user| user.login.is_some())
+            }
+            Owner::Root => false,
+        });
     if limits.has_policy || limits.is_limited() && !is_external {
         return Err(denied(
             "A credential with its own policy or an expiry cannot change users, groups or \

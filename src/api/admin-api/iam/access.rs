@@ -64,9 +64,9 @@ impl AccessOp {
         match self {
             Self::DescribeCaller => json_response(&caller::describe(ctx).await?),
             Self::Check => json_response(&check_all(ctx).await?),
-            Self::ListActions => {
-                json_response(&Vec::from_iter(Action::ALL.iter().map(|it| it.as_str())))
-            }
+            Self::ListActions => json_response(&Vec::from_iter(
+                Action::ALL.iter().map(|action| action.as_str()),
+            )),
             Self::Explain => json_response(&explain::explain(ctx).await?),
             Self::ValidatePolicy(bucket) => json_response(&validate(bucket.as_ref(), ctx)),
             Self::ListBucketAccess(bucket) => {
@@ -125,7 +125,8 @@ impl SimulatedRequest {
 
     fn parse(simulator: &AccessSimulator, check: &AccessCheck) -> Result<Self, S3Error> {
         let mut actions = Action::ALL.iter();
-        let Some(action) = actions.find(|it| it.as_str().eq_ignore_ascii_case(&check.action))
+        let Some(action) =
+            actions.find(|action| action.as_str().eq_ignore_ascii_case(&check.action))
         else {
             return Err(invalid_argument(
                 "The action is unknown. Name one action, such as s3:GetObject.",
@@ -157,11 +158,12 @@ impl SimulatedRequest {
             }
             values.iter().for_each(|value| self.context.set(key, value));
         }
-        match self.context.is_overlong() {
-            true => Err(invalid_argument(
+        if self.context.is_overlong() {
+            Err(invalid_argument(
                 "The value of a condition key is too long.",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -212,7 +214,8 @@ async fn check_all(ctx: &AdminContext) -> Result<AccessCheckResponse, S3Error> {
             "A request can have at most {CHECKS_MAX} checks."
         )));
     }
-    let (mut simulator, mut allowed) = (simulate_caller(ctx), Vec::new());
+    let mut simulator = simulate_caller(ctx);
+    let mut allowed = Vec::new();
     for check in &checks {
         ctx.requester.yield_if_busy().await;
         allowed.push(evaluate(&mut simulator, check, ctx)?);

@@ -14,11 +14,13 @@ use crate::response::{AdminResponse, empty_response, format_time, json_response}
 /// Adds users to a group or removes them. Removing an empty list of users deletes the group.
 pub(crate) async fn update(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let request: UpdateGroupRequest = ctx.json_body()?;
-    ctx.authorize(match request.is_remove {
-        true => Action::RemoveUserFromGroup,
-        false => Action::AddUserToGroup,
+    ctx.authorize(if request.is_remove {
+        Action::RemoveUserFromGroup
+    } else {
+        Action::AddUserToGroup
     })?;
-    let (group, users) = (request.group, request.members.unwrap_or_default());
+    let group = request.group;
+    let users = request.members.unwrap_or_default();
     check_name(&group)?;
     // A group cannot be created disabled: it would be enabled until a second request.
     if group.is_empty() || !request.is_remove && request.group_status == "disabled" {
@@ -28,10 +30,12 @@ pub(crate) async fn update(ctx: &AdminContext) -> Result<AdminResponse, S3Error>
     if !request.is_remove && !users.iter().all(|name| Realm::Builtin.contains(name)) {
         return Err(ErrorCode::XMinioAdminNoSuchUser.into());
     }
-    ctx.change_iam(match request.is_remove {
-        false => IdentityChange::AddGroupMembers { group, users },
-        true if users.is_empty() => IdentityChange::RemoveGroup { name: group },
-        true => IdentityChange::RemoveGroupMembers { group, users },
+    ctx.change_iam(if !request.is_remove {
+        IdentityChange::AddGroupMembers { group, users }
+    } else if users.is_empty() {
+        IdentityChange::RemoveGroup { name: group }
+    } else {
+        IdentityChange::RemoveGroupMembers { group, users }
     })
     .await?;
     Ok(empty_response())

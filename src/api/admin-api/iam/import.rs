@@ -169,12 +169,13 @@ async fn assign_all(
             PolicyTarget::User(name) => ("userPolicies", mapping_item(name, &mapping)),
             PolicyTarget::Group(name) => ("groupPolicies", mapping_item(name, &mapping)),
         };
-        let result = match is_safe {
-            true => assign(target, &mapping, ctx).await,
-            false => Err(S3Error::new(
+        let result = if is_safe {
+            assign(target, &mapping, ctx).await
+        } else {
+            Err(S3Error::new(
                 ErrorCode::XMinioIAMActionNotAllowed,
                 MAPPINGS_SKIPPED,
-            )),
+            ))
         };
         is_safe &= result.is_ok() || !is_denying;
         report.record(kind, item, result);
@@ -250,10 +251,12 @@ async fn import_group(name: &str, entry: GroupEntry, ctx: &AdminContext) -> Resu
         _ => Action::EnableGroup,
     })?;
     check_name(name)?;
-    let (group, users) = (name.to_owned(), entry.members.unwrap_or_default());
+    let group = name.to_owned();
+    let users = entry.members.unwrap_or_default();
     ctx.change_iam(IdentityChange::AddGroupMembers { group, users })
         .await?;
-    let (name, enabled) = (name.to_owned(), entry.status != "disabled");
+    let name = name.to_owned();
+    let enabled = entry.status != "disabled";
     ctx.change_iam(IdentityChange::EnableGroup { name, enabled })
         .await
 }
@@ -274,16 +277,16 @@ async fn import_service_account(
     }
     check_credential(&key.credential)?;
     // An unknown parent is an error. Falling back to root could widen the account's access.
-    key.owner = match Realm::Ldap.contains(&entry.parent) {
-        true => {
-            let user = ctx.sync_ldap_user(&entry.parent).await?;
-            Some(user.ok_or(ErrorCode::XMinioAdminNoSuchUser)?)
-        }
-        false => Some(entry.parent).filter(|owner| owner != ctx.root_access_key()),
+    key.owner = if Realm::Ldap.contains(&entry.parent) {
+        let user = ctx.sync_ldap_user(&entry.parent).await?;
+        Some(user.ok_or(ErrorCode::XMinioAdminNoSuchUser)?)
+    } else {
+        Some(entry.parent).filter(|owner| owner != ctx.root_access_key())
     };
     let existing = ctx.state.identities.service_accounts.get(name);
     delegation::check_key(existing, &key, ctx)?;
-    let (key, replaces) = (Box::new(key), existing.map(|existing| existing.revision));
+    let key = Box::new(key);
+    let replaces = existing.map(|existing| existing.revision);
     ctx.change_iam(IdentityChange::SetServiceAccount { key, replaces })
         .await
 }

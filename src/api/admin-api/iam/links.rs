@@ -190,7 +190,8 @@ fn normalize_target(target: &mut LinkTarget) -> Result<(), S3Error> {
 
 /// Rejects a link that would not work. Each use of a link is authorized again.
 fn check_access(target: &LinkTarget, ctx: &AdminContext) -> Result<(), S3Error> {
-    let (key, any_key) = (&target.key, &format!("{}*", target.key));
+    let key = &target.key;
+    let any_key = &format!("{}*", target.key);
     let required = match (target.kind, &target.version_id) {
         (LinkKind::Object, None) => vec![(Action::GetObject, key)],
         (LinkKind::Object, Some(_)) => vec![(Action::GetObjectVersion, key)],
@@ -216,8 +217,9 @@ fn check_access(target: &LinkTarget, ctx: &AdminContext) -> Result<(), S3Error> 
             return Err(S3Error::new(ErrorCode::AccessDenied, message));
         }
     }
-    match ctx.state.buckets.contains_key(&target.bucket) {
-        true => Ok(()),
-        false => Err(ErrorCode::NoSuchBucket.into()),
+    if ctx.state.buckets.contains_key(&target.bucket) {
+        Ok(())
+    } else {
+        Err(ErrorCode::NoSuchBucket.into())
     }
 }

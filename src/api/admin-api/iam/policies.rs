@@ -26,15 +26,16 @@ const NAME_LEN_MAX: usize = 128;
 /// Validates a policy or group name. Commas are not allowed, because they separate names in lists.
 pub(crate) fn check_name(name: &str) -> Result<(), S3Error> {
     let legal = |c: char| c != ',' && !c.is_control();
-    match name.trim() == name && name.len() <= NAME_LEN_MAX && name.chars().all(legal) {
-        true => Ok(()),
-        false => Err(S3Error::new(
+    if name.trim() == name && name.len() <= NAME_LEN_MAX && name.chars().all(legal) {
+        Ok(())
+    } else {
+        Err(S3Error::new(
             ErrorCode::XMinioAdminInvalidArgument,
             format!(
                 "The name is invalid. Use at most {NAME_LEN_MAX} bytes, without commas, control \
                  characters, or spaces at either end."
             ),
-        )),
+        ))
     }
 }
 
@@ -220,9 +221,10 @@ pub(crate) async fn attach_or_detach(
     let changed = policies.iter().filter(|name| is_attached(name) != attach);
     let changed = Some(changed.cloned().collect());
     assign(target, assignment, policies, ctx).await?;
-    let (policies_attached, policies_detached) = match attach {
-        true => (changed, None),
-        false => (None, changed),
+    let (policies_attached, policies_detached) = if attach {
+        (changed, None)
+    } else {
+        (None, changed)
     };
     let updated_at = format_time(ctx.now.as_millis());
     let response = PolicyAttachmentResponse {

@@ -194,9 +194,10 @@ pub(crate) fn authorize_with_lifetime(
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
     let requester = with_lifetime(key, ctx);
-    let permit = match is_self_service {
-        true => requester.authorize_self_service(&ctx.state, action),
-        false => requester.authorize(&ctx.state, action, Resource::Service),
+    let permit = if is_self_service {
+        requester.authorize_self_service(&ctx.state, action)
+    } else {
+        requester.authorize(&ctx.state, action, Resource::Service)
     };
     permit.map(drop)
 }
@@ -221,7 +222,8 @@ pub(crate) fn with_min_lifetime(requester: &RequestContext) -> RequestContext {
 pub(crate) async fn update(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let mut changes: UpdateServiceAccountRequest = ctx.decrypt_json_body().await?;
     let existing = find(name, ctx)?;
-    let (mut key, replaces) = (existing.clone(), Some(existing.revision));
+    let mut key = existing.clone();
+    let replaces = Some(existing.revision);
     if let Some(secret_key) = changes.secret_key.filter(|secret| !secret.is_empty()) {
         key.credential.secret_key = secret_key;
         check_credential(&key.credential)?;
@@ -246,7 +248,8 @@ pub(crate) async fn update(name: &str, ctx: &AdminContext) -> Result<AdminRespon
         federated_keys::apply_grant(&mut key, ctx.owner_of(existing), ctx)?;
     }
     if key.expires_ms != existing.expires_ms {
-        let (requester, action) = (with_lifetime(&key, ctx), Action::CreateServiceAccount);
+        let requester = with_lifetime(&key, ctx);
+        let action = Action::CreateServiceAccount;
         requester.check_not_denied(&ctx.state, action, &Resource::Service)?;
     }
     let is_self_service = ctx.owner_of(existing) == ctx.account_name();
@@ -296,10 +299,12 @@ pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse
         info.policy = Some(merged_policy(&owner, &ctx.state.identities).to_string());
     }
     info.user_type = Some("Service Account".to_owned());
-    info.user_provider = Some(match Realm::Ldap.contains(ctx.owner_of(key)) {
-        _ if key.federated.is_some() => ctx.owner_of(key).split(['-', '=']).take(1).collect(),
-        true => "ldap".to_owned(),
-        false => "builtin".to_owned(),
+    info.user_provider = Some(if key.federated.is_some() {
+        ctx.owner_of(key).split(['-', '=']).take(1).collect()
+    } else if Realm::Ldap.contains(ctx.owner_of(key)) {
+        "ldap".to_owned()
+    } else {
+        "builtin".to_owned()
     });
     ctx.encrypted_json_response(&info).await
 }

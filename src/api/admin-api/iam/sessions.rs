@@ -43,10 +43,8 @@ impl RevokeRequest {
             return Ok(None);
         }
         let value = |name: &str| query.value(name).filter(|value| !value.is_empty());
-        let (user, kind) = (
-            value("user").map(str::to_owned),
-            value("tokenRevokeType").map(str::to_owned),
-        );
+        let user = value("user").map(str::to_owned);
+        let kind = value("tokenRevokeType").map(str::to_owned);
         let is_all = value("fullRevoke") == Some("true");
         let is_long =
             |text: &Option<String>, max| text.as_ref().is_some_and(|text| text.len() > max);
@@ -222,9 +220,10 @@ pub(crate) async fn list_oidc(
                 user: name.clone(),
                 subject: subject.to_owned(),
                 keys: UserKeys {
-                    service_accounts: match key_types.service_accounts {
-                        true => accounts_of_user(&name, ctx),
-                        false => Vec::new(),
+                    service_accounts: if key_types.service_accounts {
+                        accounts_of_user(&name, ctx)
+                    } else {
+                        Vec::new()
                     },
                     sts_keys: sessions,
                 },

@@ -35,7 +35,8 @@ pub(crate) fn status_label(enabled: bool) -> String {
 
 /// Checks that a credential can sign requests and meets the length limits.
 pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
-    let (name, secret) = (&credential.access_key, &credential.secret_key);
+    let name = &credential.access_key;
+    let secret = &credential.secret_key;
     if name.len() < NAME_LEN_MIN || AccessKey::parse(name).is_none() {
         return Err(ErrorCode::XMinioAdminInvalidAccessKey.into());
     }
@@ -46,9 +47,10 @@ pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
             message,
         ));
     }
-    match (SECRET_LEN_MIN..=SECRET_LEN_MAX).contains(&secret.len()) {
-        true => Ok(()),
-        false => Err(ErrorCode::XMinioAdminInvalidSecretKey.into()),
+    if (SECRET_LEN_MIN..=SECRET_LEN_MAX).contains(&secret.len()) {
+        Ok(())
+    } else {
+        Err(ErrorCode::XMinioAdminInvalidSecretKey.into())
     }
 }
 
@@ -60,10 +62,8 @@ pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminRespons
         secret_key: new.secret_key,
     };
     check_credential(&credential)?;
-    let (user, requested) = (
-        PolicyTarget::User(credential.access_key.clone()),
-        split_names(&new.policy),
-    );
+    let user = PolicyTarget::User(credential.access_key.clone());
+    let requested = split_names(&new.policy);
     if !requested.is_empty() {
         // Every user may call this route to change their own secret, so attaching policies needs a
         // separate check.
@@ -79,12 +79,11 @@ pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminRespons
         _ => return Err(ErrorCode::XMinioAdminInvalidArgument.into()),
     };
     let name = credential.access_key.clone();
-    match enabled && ctx.requester.identity().user() == Some(&credential.access_key) {
-        true => {
-            ctx.change_iam(IdentityChange::SetSecret { credential })
-                .await?
-        }
-        false => set(credential, enabled, ctx).await?,
+    if enabled && ctx.requester.identity().user() == Some(&credential.access_key) {
+        ctx.change_iam(IdentityChange::SetSecret { credential })
+            .await?;
+    } else {
+        set(credential, enabled, ctx).await?;
     }
     // Otherwise an intruder who signed in with the old password could still create access keys.
     // Other clients keep the sessions, so that a routine rotation does not interrupt applications.
@@ -92,9 +91,10 @@ pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminRespons
         ctx.change_iam(IdentityChange::RevokeSessions { owner: Some(name) })
             .await?;
     }
-    match requested.is_empty() {
-        true => Ok(empty_response()),
-        false => policies::set(user, requested, ctx).await,
+    if requested.is_empty() {
+        Ok(empty_response())
+    } else {
+        policies::set(user, requested, ctx).await
     }
 }
 
@@ -172,7 +172,8 @@ pub(crate) async fn list(
     bucket: Option<&BucketName>,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let (identities, relevant) = (&ctx.state.identities, policies::names(bucket, ctx));
+    let identities = &ctx.state.identities;
+    let relevant = policies::names(bucket, ctx);
     let users = identities.users.iter().filter(|(_, user)| {
         bucket.is_none() || !identities.effective_policies(user).is_disjoint(&relevant)
     });

@@ -44,7 +44,7 @@ impl KmsOp {
         let value = |name| {
             query
                 .value(name)
-                .filter(|it| !it.is_empty())
+                .filter(|value| !value.is_empty())
                 .map(str::to_owned)
         };
         let (kind, actions): (KmsOpKind, &[Action]) = match (method.as_str(), path) {
@@ -86,7 +86,8 @@ impl KmsOp {
 
     pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         let keyring = &*ctx.keyring;
-        let (source, key) = (keyring.source(), self.key(keyring));
+        let source = keyring.source();
+        let key = self.key(keyring);
         match &self.kind {
             KmsOpKind::Status => json_response(&status(keyring).await),
             KmsOpKind::Metrics => {
@@ -153,7 +154,8 @@ impl KmsOp {
 
 /// Returns the last known KMS status for server info, without contacting the key server.
 pub fn cached_kms_status(keyring: &Keyring) -> KeySourceStatus {
-    let (source, last_error) = (keyring.source(), keyring.health().last_error);
+    let source = keyring.source();
+    let last_error = keyring.health().last_error;
     let advice = "Keys are protected by the cluster secret, which can be recovered from half of a node's \
          drives unless SARSEN_STATE_DIR or SARSEN_CLUSTER_SECRET is set. A key server is safer.";
     KeySourceStatus {

@@ -138,7 +138,8 @@ mod tests {
     fn parses_target_with_or_without_xl_meta() {
         let target = |form: &str| InspectTarget::parse(&Query::parse(form).unwrap()).ok();
         let key = |key: &str| {
-            let (bucket, key) = ("b".to_owned(), ObjectKey::parse(key).unwrap());
+            let bucket = "b".to_owned();
+            let key = ObjectKey::parse(key).unwrap();
             Some(InspectTarget { bucket, key })
         };
         assert_eq!(target("volume=b&file=a%2Fc%2Fxl.meta"), key("a/c"));

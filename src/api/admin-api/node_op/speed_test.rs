@@ -70,10 +70,8 @@ impl SpeedTestRequest {
         let (request, is_valid) = match kind {
             "net" => (Self::Network(duration), DURATION_RANGE.contains(&duration)),
             "drive" => {
-                let (size, block_size) = (
-                    number("filesize", 1 << 30),
-                    usize_param("blocksize", 4 << 20),
-                );
+                let size = number("filesize", 1 << 30);
+                let block_size = usize_param("blocksize", 4 << 20);
                 let serial = is_set("serial");
                 let files = DriveTestParams {
                     size,
@@ -84,7 +82,8 @@ impl SpeedTestRequest {
                 (Self::Drives(files), is_valid)
             }
             _ => {
-                let (size, concurrency) = (number("size", 64 << 20), usize_param("concurrent", 32));
+                let size = number("size", 64 << 20);
+                let concurrency = usize_param("concurrent", 32);
                 let autotune = is_set("autotune");
                 let params = ObjectTestParams {
                     size,
@@ -98,9 +97,10 @@ impl SpeedTestRequest {
                 (Self::Objects(params), is_valid)
             }
         };
-        match is_valid {
-            true => Ok(request),
-            false => Err(ErrorCode::XMinioAdminInvalidArgument.into()),
+        if is_valid {
+            Ok(request)
+        } else {
+            Err(ErrorCode::XMinioAdminInvalidArgument.into())
         }
     }
 }
@@ -145,7 +145,9 @@ mod tests {
         ] {
             assert_eq!(parse("object", invalid), None, "{invalid}");
         }
-        let (size, block_size, serial) = (1 << 20, 4096, true);
+        let size = 1 << 20;
+        let block_size = 4096;
+        let serial = true;
         let files = SpeedTestRequest::Drives(DriveTestParams {
             size,
             block_size,

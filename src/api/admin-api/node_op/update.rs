@@ -125,7 +125,7 @@ impl UpdateOp {
         let value = |name| {
             query
                 .value(name)
-                .filter(|it| !it.is_empty())
+                .filter(|value| !value.is_empty())
                 .map(str::to_owned)
         };
         let node =
@@ -158,11 +158,12 @@ impl UpdateOp {
             options: parse_options(query)?,
             format,
         };
-        match op.options.dry_run && !op.accepts_bundle() {
-            true => Err(invalid_argument(
+        if op.options.dry_run && !op.accepts_bundle() {
+            Err(invalid_argument(
                 "Only an update or a rollback has a dry run.",
-            )),
-            false => Ok(Some(op)),
+            ))
+        } else {
+            Ok(Some(op))
         }
     }
 
@@ -205,12 +206,15 @@ pub(crate) async fn read_bundle(
     mut body: impl Body<Data = Bytes> + Unpin,
 ) -> Result<Bytes, S3Error> {
     let declared = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
-    let check_len = |len| match len <= BUNDLE_LEN_MAX {
-        true => Ok(len),
-        false => Err(S3Error::new(
-            ErrorCode::EntityTooLarge,
-            "The file is too large for a release bundle.",
-        )),
+    let check_len = |len| {
+        if len <= BUNDLE_LEN_MAX {
+            Ok(len)
+        } else {
+            Err(S3Error::new(
+                ErrorCode::EntityTooLarge,
+                "The file is too large for a release bundle.",
+            ))
+        }
     };
     let mut bundle = Vec::with_capacity(check_len(declared)?);
     while let Some(frame) = timeout(UPLOAD_IDLE_TIMEOUT, body.frame())

@@ -126,7 +126,8 @@ impl LdapProvider {
             };
             let bound = conn.simple_bind(&entry.dn, password.reveal()).await?;
             if bound.rc != SUCCESS {
-                let (user, result) = (&entry.dn, bound.rc);
+                let user = &entry.dn;
+                let result = bound.rc;
                 tracing::info!(user, result_code = result, "LDAP server rejected a login");
                 return Ok(None);
             }
@@ -280,7 +281,8 @@ impl LdapProvider {
         if !users.covers(name) {
             return Ok(None);
         }
-        let (name, filter) = (name.to_string(), users.wildcard_filter());
+        let name = name.to_string();
+        let filter = users.wildcard_filter();
         let found = search(
             conn,
             &name,

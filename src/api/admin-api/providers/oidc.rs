@@ -249,7 +249,8 @@ impl OidcProvider {
     /// Returns the cache, and starts its task on first use.
     fn cache(&self) -> &RefreshingCache<ProviderMetadata> {
         self.cache.get_or_init(|| {
-            let (url, tls) = (self.config.discovery_url.clone(), self.tls.clone());
+            let url = self.config.discovery_url.clone();
+            let tls = self.tls.clone();
             RefreshingCache::spawn(move || discover_or_log(url.clone(), tls.clone()))
         })
     }

@@ -78,11 +78,12 @@ impl IdentityPlugin {
         }
         let identity: PluginResponse =
             serde_json::from_slice(response.body()).map_err(io::Error::other)?;
-        match (1..=USER_MAX).contains(&identity.user.len()) {
-            true => Ok(Some(identity)),
-            false => Err(io::Error::other(
+        if (1..=USER_MAX).contains(&identity.user.len()) {
+            Ok(Some(identity))
+        } else {
+            Err(io::Error::other(
                 "the plugin returned an empty or overlong user name",
-            )),
+            ))
         }
     }
 }

@@ -79,7 +79,7 @@ impl LoginThrottle {
         Ok(LoginAttempt {
             limiter: self,
             key,
-            refunds: permits.map(|(it, limit)| hold(it, limit)).collect(),
+            refunds: permits.map(|(permit, limit)| hold(permit, limit)).collect(),
         })
     }
 }
@@ -134,14 +134,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn parallel_guesses_are_bounded_per_login_and_per_address() {
         for (logins, limit) in [(1, LOGIN_FAILURES_MAX), (1000, ADDRESS_FAILURES_MAX)] {
-            let (limiter, started, mut guesses) = (&LoginThrottle::default(), Instant::now(), 0);
+            let limiter = &LoginThrottle::default();
+            let started = Instant::now();
+            let mut guesses = 0;
             while started.elapsed() < 5 * WINDOW {
                 let guess = |number: usize| async move {
                     let login = format!("{}ann{}", " ".repeat(number % 50), number % logins);
                     limiter.admit(FROM, &login).await.is_ok()
                 };
                 let admitted = join_all((0..1000).map(guess)).await;
-                guesses += admitted.into_iter().filter(|it| *it).count();
+                guesses += admitted
+                    .into_iter()
+                    .filter(|is_admitted| *is_admitted)
+                    .count();
             }
             assert!((5 * limit..=7 * limit).contains(&guesses), "{guesses}");
         }
@@ -164,7 +169,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn right_passwords_are_not_limited() {
-        let (limiter, started) = (LoginThrottle::default(), Instant::now());
+        let limiter = LoginThrottle::default();
+        let started = Instant::now();
         let login = |_| async { limiter.admit(FROM, "ann").await.unwrap().succeed() };
         join_all((0..500).map(login)).await;
         assert_eq!(started.elapsed(), Duration::ZERO);

@@ -213,8 +213,8 @@ impl Op {
                 let only = query
                     .value("configName")
                     .filter(|name| !name.is_empty() && query.value("allConfigs") != Some("true"));
-                let (user_filter, key_types) =
-                    (UserFilter::parse_subjects(query), KeyTypes::parse(query)?);
+                let user_filter = UserFilter::parse_subjects(query);
+                let key_types = KeyTypes::parse(query)?;
                 return Ok(Some(Self::ListOidcKeys(
                     only.map(str::to_owned),
                     user_filter,

@@ -27,7 +27,8 @@ impl<'a> S2Reader<'a> {
 
     /// Returns the data of the next chunk, or `None` if it is invalid.
     fn decode_chunk(&mut self) -> Option<Vec<u8>> {
-        let (kind, len) = (self.input.number(1)?, self.input.number(3)?);
+        let kind = self.input.number(1)?;
+        let len = self.input.number(3)?;
         let mut chunk = Input(self.input.take(len)?);
         // The stream identifier, padding and the index have no data.
         if kind >= 0x80 {
@@ -88,7 +89,8 @@ impl<'a> Input<'a> {
 
 fn decode_block(mut input: Input<'_>) -> Option<Vec<u8>> {
     let size = input.varint().filter(|size| *size <= BLOCK_LEN_MAX)?;
-    let (mut block, mut offset) = (Vec::with_capacity(size), 0);
+    let mut block = Vec::with_capacity(size);
+    let mut offset = 0;
     while let Some(tag) = input.number(1) {
         let code = tag >> 2;
         let mut len = match tag & 3 {

@@ -54,14 +54,18 @@ pub(crate) async fn extract(
     let (mut req, body) = req.take_body(ObjectMetadata::default())?;
     let archive = Arc::new(receive(&req, body, options).await?);
     req.reauthorize(handler).await?;
-    let (req, op, ignore_errors) = (&req, &op, archive.options.ignore_errors);
+    let req = &req;
+    let op = &op;
+    let ignore_errors = archive.options.ignore_errors;
     // Failures of the server are never ignored: the client could not tell that objects are missing.
     let tolerate = move |result: Result<(), S3Error>| match result {
         Err(error) if ignore_errors && error.code.status().is_client_error() => Ok(()),
         result => result,
     };
 
-    let (mut keys, hasher, mut has_duplicates) = (HashSet::new(), RandomState::new(), false);
+    let mut keys = HashSet::new();
+    let hasher = RandomState::new();
+    let mut has_duplicates = false;
     let mut checked = pin!(entries(&archive));
     while let Some(entry) = checked.next().await {
         let TarEntry { object, data, .. } = entry?;
@@ -106,7 +110,8 @@ async fn receive(
     let memory = Arc::new(memory.await?);
     // This lets admission control disconnect a slow client if others wait for the memory.
     admission.hold(Arc::clone(&memory));
-    let (mut bytes, mut md5) = (Vec::with_capacity(size), Md5::new());
+    let mut bytes = Vec::with_capacity(size);
+    let mut md5 = Md5::new();
     while let Some(piece) = body.next().await? {
         md5.update(&piece);
         bytes.extend_from_slice(&piece);
@@ -125,7 +130,8 @@ async fn receive(
 fn entries(
     archive: &Arc<BufferedArchive>,
 ) -> impl Stream<Item = Result<TarEntry, S3Error>> + use<> {
-    let (archive, (sender, receiver)) = (Arc::clone(archive), mpsc::channel(1));
+    let archive = Arc::clone(archive);
+    let (sender, receiver) = mpsc::channel(1);
     let span = tracing::Span::current();
     let reader = spawn_blocking(move || {
         let _span = span.enter();

@@ -129,7 +129,8 @@ pub(crate) fn read_entries(
     });
     for (index, entry) in archive.entries().map_err(map_read_error)?.enumerate() {
         let mut entry = entry.map_err(map_read_error)?;
-        let (size, kind) = (entry.size(), entry.header().entry_type());
+        let size = entry.size();
+        let kind = entry.header().entry_type();
         // The holes of a sparse file would not count toward the limits.
         if kind == EntryType::GNUSparse {
             return Err(S3Error::not_implemented("Extracting a sparse file"));

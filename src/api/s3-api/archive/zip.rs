@@ -39,7 +39,10 @@ pub(crate) const EXTRACT_HEADER: &str = "x-minio-extract";
 
 /// Returns whether caches must distinguish this request by [`EXTRACT_HEADER`].
 pub(crate) fn may_depend_on_header(head: &Parts) -> bool {
-    let target = head.uri.path_and_query().map_or("", |it| it.as_str());
+    let target = head
+        .uri
+        .path_and_query()
+        .map_or("", |target| target.as_str());
     let has_zip_path = [".zip/", ".zip%2F", ".zip%2f"]
         .iter()
         .any(|marker| target.contains(marker));
@@ -97,7 +100,8 @@ impl<'a> ZipObject<'a> {
     }
 
     async fn read(&self, range: ByteRange) -> Result<Vec<u8>, S3Error> {
-        let (mut pieces, mut bytes) = (self.stream(range).await?, Vec::new());
+        let mut pieces = self.stream(range).await?;
+        let mut bytes = Vec::new();
         while let Some(piece) = next_piece(&mut pieces).await? {
             bytes.extend_from_slice(&piece);
         }
@@ -115,7 +119,8 @@ impl<'a> ZipObject<'a> {
                 "The ZIP file's directory is larger than 100 MiB. Download the whole file instead.",
             ));
         }
-        let (mut pieces, mut buffer) = (self.stream(range).await?, BytesMut::new());
+        let mut pieces = self.stream(range).await?;
+        let mut buffer = BytesMut::new();
         while let Some(piece) = next_piece(&mut pieces).await? {
             buffer.extend_from_slice(&piece);
             while let Some(len) = zip_format::record_len(&buffer) {
@@ -182,15 +187,13 @@ async fn plan_read<'a>(
     };
     archive.for_each_member(remember).await?;
     let member = last.ok_or(ErrorCode::NoSuchKey)?;
-    let (etag, modified) = (
-        archive.member_etag(path).to_string(),
-        archive.header.modified,
-    );
+    let etag = archive.member_etag(path).to_string();
+    let modified = archive.header.modified;
     op.conditions.check(&etag, modified)?;
     let applies = op
         .if_range
         .as_ref()
-        .is_none_or(|it| it.matches(&etag, modified));
+        .is_none_or(|condition| condition.matches(&etag, modified));
     let partial = op
         .range
         .filter(|_| applies)
@@ -247,10 +250,8 @@ pub(crate) async fn get(
             "Reading an encrypted ZIP file, or one that is not compressed with Deflate,",
         ));
     }
-    let (start, end) = (
-        member.offset,
-        member.offset.saturating_add(LOCAL_HEADER_LEN),
-    );
+    let start = member.offset;
+    let end = member.offset.saturating_add(LOCAL_HEADER_LEN);
     let header = archive.read(ByteRange { start, end }).await?;
     let mut data = zip_format::data_range(&member, &header).ok_or_else(invalid_archive)?;
     let mut position = 0;
@@ -258,7 +259,8 @@ pub(crate) async fn get(
         if data.len() != member.size {
             return Err(invalid_archive());
         }
-        (position, data.end) = (range.start, data.start + range.end);
+        position = range.start;
+        data.end = data.start + range.end;
         data.start += range.start;
     }
     let mut reader = MemberReader {
@@ -319,7 +321,8 @@ impl MemberReader {
                 .await?
                 .ok_or_else(invalid_archive);
         };
-        let (mut output, before) = (Vec::with_capacity(PIECE_LEN), inflater.total_in());
+        let mut output = Vec::with_capacity(PIECE_LEN);
+        let before = inflater.total_in();
         let status = inflater.decompress_vec(&self.input, &mut output, FlushDecompress::None);
         status.map_err(|_| invalid_archive())?;
         let consumed = usize::try_from(inflater.total_in() - before).unwrap_or(0);
@@ -364,7 +367,8 @@ pub(crate) async fn list(
     let max = usize::try_from(op.scope.keys_max).unwrap_or(0);
     let mut names = first_names(&archive, op, max + 1).await?;
     let is_truncated = names.len() > max && names.pop_last().is_some();
-    let (mut entries, mut prefixes) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut prefixes = Vec::new();
     for (name, size) in &names {
         match size {
             Some(size) => entries.push(ListedObject {
@@ -394,12 +398,11 @@ async fn first_names(
     count: usize,
 ) -> Result<BTreeMap<String, Option<u64>>, S3Error> {
     let after = op.after.as_deref().or(op.start_after.as_deref());
-    let (scope, mut names) = (&op.scope, BTreeMap::new());
+    let scope = &op.scope;
+    let mut names = BTreeMap::new();
     let add = |member: ZipMember| {
-        let (mut name, mut size) = (
-            format!("{}/{}", archive.key, member.name),
-            Some(member.size),
-        );
+        let mut name = format!("{}/{}", archive.key, member.name);
+        let mut size = Some(member.size);
         // No request could read a file whose name is longer than a key.
         let rest = name
             .strip_prefix(&scope.prefix)
@@ -410,7 +413,7 @@ async fn first_names(
         if let Some((_, below)) = scope
             .delimiter
             .as_deref()
-            .and_then(|it| rest.split_once(it))
+            .and_then(|delimiter| rest.split_once(delimiter))
         {
             let len = name.len() - below.len();
             name.truncate(len);

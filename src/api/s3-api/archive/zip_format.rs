@@ -79,7 +79,9 @@ pub(crate) fn parse_member(record: &[u8]) -> Option<ZipMember> {
         IN_ZIP64 => number(zip64.split_off(..8)?, 0, 8),
         value => Some(value),
     };
-    let (size, compressed_size, offset) = (widen(24)?, widen(20)?, widen(42)?);
+    let size = widen(24)?;
+    let compressed_size = widen(20)?;
+    let offset = widen(42)?;
     Some(ZipMember {
         name: String::from_utf8_lossy(name).into_owned(),
         is_encrypted: number(record, 8, 2)? & 1 == 1,

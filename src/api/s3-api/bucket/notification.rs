@@ -25,10 +25,8 @@ pub(crate) async fn put(
 ) -> Result<S3Response, S3Error> {
     req.bucket(&op.bucket)?;
     let (req, document) = req.read_document(handler).await?;
-    let (rules, bucket) = (
-        s3_types::parse_notification(&document)?,
-        req.bucket(&op.bucket)?,
-    );
+    let rules = s3_types::parse_notification(&document)?;
+    let bucket = req.bucket(&op.bucket)?;
     handler
         .notifier
         .check_rules(op.bucket.as_str(), &rules, bucket.notification_rules())?;

@@ -19,13 +19,16 @@ use crate::response::S3Response;
 /// Returns the replication of a bucket that has rules.
 fn configuration(bucket: &Bucket) -> Result<&Replication, S3Error> {
     let replication = bucket.replication.as_deref();
-    let replication = replication.filter(|it| !it.rules.is_empty());
+    let replication = replication.filter(|replication| !replication.rules.is_empty());
     replication.ok_or_else(|| ErrorCode::ReplicationConfigurationNotFoundError.into())
 }
 
 pub(crate) fn get(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
     let bucket = req.bucket(&op.bucket)?;
-    let rules = configuration(&bucket)?.rules.iter().map(|it| &it.rule);
+    let rules = configuration(&bucket)?
+        .rules
+        .iter()
+        .map(|active| &active.rule);
     let document = s3_types::replication_configuration(rules);
     Ok(S3Response::xml(StatusCode::OK, document))
 }
@@ -83,7 +86,7 @@ async fn check_targets(
 ) -> Result<(), S3Error> {
     let configs = targets.into_iter().map(|target| &target.config);
     let checks: Vec<_> = configs
-        .map(|it| handler.replicator.check_target(bucket, it))
+        .map(|config| handler.replicator.check_target(bucket, config))
         .collect();
     try_join_all(checks).await.map(drop)
 }
@@ -196,7 +199,7 @@ pub(crate) fn resync_status(op: &Resync, req: &S3Request) -> Result<S3Response, 
             reset_id: target
                 .resync
                 .as_ref()
-                .map(|it| it.id.clone())
+                .map(|resync| resync.id.clone())
                 .unwrap_or_default(),
             start_time: time(scan.started_ms),
             end_time: scan.ended_ms.map(time),

@@ -77,7 +77,8 @@ async fn read(
             .map_err(|error| explain_denial(error, action).with_detail("Key", key.as_str()))?;
     }
     let lock = lock::readable_headers(req, VersionTarget::new(bucket, &key, entry.version), &found);
-    let (header, mut metadata) = (found.header, metadata_of(found));
+    let header = found.header;
+    let mut metadata = metadata_of(found);
     metadata
         .system
         .extend(lock.map(|(name, value)| (name.to_owned(), value)));

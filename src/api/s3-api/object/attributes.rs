@@ -40,7 +40,8 @@ pub(crate) async fn get(
         &found,
         None,
     );
-    let (header, metadata) = (&found.header, &found.metadata);
+    let header = &found.header;
+    let metadata = &found.metadata;
     let parts = metadata.extents.iter().filter(|extent| extent.number > 0);
     let part = |extent: &store::Extent| ListedPart {
         number: u32::from(extent.number),

@@ -44,7 +44,7 @@ pub(crate) async fn empty_bucket(
     if replication
         .rules
         .iter()
-        .any(|it| it.rule.enabled && it.rule.deletes)
+        .any(|active| active.rule.enabled && active.rule.deletes)
     {
         let message = "Emptying the bucket would also delete its replicas. Remove its rules first, \
                        with `sarsen replicate rm --all --force`.";
@@ -138,7 +138,9 @@ async fn list_page(
             delimiter: None,
             max_entries: PAGE_SIZE,
         },
-        after_version: keys.last().and_then(|(_, it)| it.last().copied()),
+        after_version: keys
+            .last()
+            .and_then(|(_, versions)| versions.last().copied()),
     };
     let page = handler.store.list_versions(&request).await;
     let page = page.map_err(|error| map_store_error(&error))?;

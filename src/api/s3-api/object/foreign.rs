@@ -24,9 +24,10 @@ use crate::sse::{self, ObjectRef, SseMode};
 /// Answers MinIO's question whether it may send a delete marker. It may at any time, because the
 /// order of arrival does not matter.
 pub(crate) fn with_readiness(response: S3Response, request: &HeaderMap) -> S3Response {
-    match request.contains_key("x-minio-check-replication-ready") {
-        true => response.with_header_str("x-minio-replication-ready", "true"),
-        false => response,
+    if request.contains_key("x-minio-check-replication-ready") {
+        response.with_header_str("x-minio-replication-ready", "true")
+    } else {
+        response
     }
 }
 
@@ -117,7 +118,8 @@ pub(crate) async fn update_metadata(
     req: &S3Request,
     foreign: &ForeignRequest,
 ) -> Result<S3Response, S3Error> {
-    let (version, source) = (foreign.require_version()?, &op.source);
+    let version = foreign.require_version()?;
+    let source = &op.source;
     if (&source.bucket, &source.key, source.version) != (&op.bucket, &op.key, Some(version)) {
         return Err(S3Error::not_implemented(
             "A replicated copy of another version",
@@ -196,9 +198,10 @@ async fn may_weaken_retention(
     let action = Action::BypassGovernanceRetention;
     let bucket = req.bucket(target.bucket)?.id();
     let found = look_up(handler, bucket, target.key, target.version).await?;
-    let decision = match found.is_some_and(|found| found.header.is_replica()) {
-        true => check_version_not_denied(handler, &req.ctx, &req.state, action, target).await,
-        false => req.authorize(handler, action, target).await.map(drop),
+    let decision = if found.is_some_and(|found| found.header.is_replica()) {
+        check_version_not_denied(handler, &req.ctx, &req.state, action, target).await
+    } else {
+        req.authorize(handler, action, target).await.map(drop)
     };
     match decision {
         Err(error) if error.code == ErrorCode::AccessDenied => Ok(false),
@@ -215,23 +218,22 @@ pub(crate) async fn delete(
     foreign: &ForeignRequest,
 ) -> Result<S3Response, S3Error> {
     let version = Some(foreign.require_version()?);
-    let conditions = match foreign.is_delete_marker {
-        true => {
-            let object = ObjectRef::new(req.bucket(&op.bucket)?.id(), &op.key);
-            new_version(
-                handler,
-                object,
-                None,
-                &ForeignRequest {
-                    etag: None,
-                    ..*foreign
-                },
-            )?
-        }
-        false => Preconditions::ForeignRemoval(ForeignRemoval {
+    let conditions = if foreign.is_delete_marker {
+        let object = ObjectRef::new(req.bucket(&op.bucket)?.id(), &op.key);
+        new_version(
+            handler,
+            object,
+            None,
+            &ForeignRequest {
+                etag: None,
+                ..*foreign
+            },
+        )?
+    } else {
+        Preconditions::ForeignRemoval(ForeignRemoval {
             origin: foreign.origin,
             modified: foreign.modified.map(NanoTimestamp::to_timestamp),
-        }),
+        })
     };
     let deleted = match delete_one(handler, req, &op.bucket, &op.key, version, conditions).await {
         Err(error) if error.code == ErrorCode::VersionConflict => {
@@ -256,7 +258,8 @@ async fn remove_repeated_marker(
     req: &S3Request,
     foreign: &ForeignRequest,
 ) -> Result<Option<store::DeleteOutput>, S3Error> {
-    let (version, origin) = (foreign.version, foreign.origin);
+    let version = foreign.version;
+    let origin = foreign.origin;
     let found = handler
         .store
         .find(req.bucket(&op.bucket)?.id(), &op.key, version)

@@ -116,7 +116,7 @@ fn claimed_key(form: &Form) -> &str {
         .field("x-amz-credential")
         .or(form.field("awsaccesskeyid"));
     credential
-        .and_then(|it| it.split('/').next())
+        .and_then(|credential| credential.split('/').next())
         .unwrap_or_default()
 }
 
@@ -191,7 +191,8 @@ fn success_response(
     etag: Etag,
     location: &str,
 ) -> S3Response {
-    let (key, etag) = (form.field("key").unwrap_or_default(), format!("\"{etag}\""));
+    let key = form.field("key").unwrap_or_default();
+    let etag = format!("\"{etag}\"");
     let redirect = form
         .field("success_action_redirect")
         .or(form.field("redirect"));

@@ -27,7 +27,7 @@ pub(crate) fn check_new_lock(
     }
     // A foreign version keeps a retention that has expired.
     check_in_future(lock.retention.filter(|_| req.foreign.is_none()), req.now)?;
-    let origin = req.foreign.as_ref().map(|it| it.origin);
+    let origin = req.foreign.as_ref().map(|foreign| foreign.origin);
     check_max_retention(bucket, lock, origin, req)
 }
 
@@ -146,9 +146,8 @@ pub(crate) fn readable_headers(
     target: VersionTarget<'_>,
     found: &StoredVersion,
 ) -> impl Iterator<Item = (&'static str, String)> + use<> {
-    let (lock, is_allowed) = (found.metadata.lock, |action| {
-        is_allowed_on(req, action, target, found)
-    });
+    let lock = found.metadata.lock;
+    let is_allowed = |action| is_allowed_on(req, action, target, found);
     let retention = lock
         .retention
         .filter(|_| is_allowed(Action::GetObjectRetention));
@@ -206,7 +205,8 @@ pub(crate) async fn put(
 ) -> Result<S3Response, S3Error> {
     let bucket = req.bucket(&op.bucket)?;
     check_enabled(&bucket)?;
-    let (store, id) = (&handler.store, bucket.id());
+    let store = &handler.store;
+    let id = bucket.id();
     let _guard = store.start_bucket_write(id);
     handler.check_bucket_writable(&op.bucket, id)?;
     let update = match req.document {

@@ -150,7 +150,7 @@ impl S3Handler {
         marker: &ForeignVersion,
     ) -> Result<bool, S3Error> {
         let current = look_up(self, bucket.id(), key, None).await?;
-        if current.is_some_and(|it| it.header.precise_modified() < marker.modified) {
+        if current.is_some_and(|current| current.header.precise_modified() < marker.modified) {
             return Ok(true);
         }
         let stored = self.store.find(bucket.id(), key, Some(marker.id)).await;
@@ -191,7 +191,7 @@ impl S3Handler {
         let found = self.store.find(bucket.id(), key, Some(VersionId::Null));
         found
             .await
-            .map(|it| estimate_charge(key, it.header.size, &it.metadata))
+            .map(|found| estimate_charge(key, found.header.size, &found.metadata))
             .unwrap_or_default()
     }
 }

@@ -63,7 +63,8 @@ impl Grant {
             return Ok(());
         };
         let extra = version_conditions(version, &found.metadata.tags);
-        let (action, resource) = (self.permit.action(), self.permit.resource().clone());
+        let action = self.permit.action();
+        let resource = self.permit.resource().clone();
         ctx.authorize_with(policy_set, action, resource, &extra)
             .map(drop)
     }
@@ -147,7 +148,11 @@ async fn authorize_object_op(
     if new_tags(op).is_some_and(|tags| !tags.is_empty()) {
         check_tagging_allowed(ctx, state, bucket, key)?;
     }
-    let target = VersionTarget::new(bucket, key, foreign.map_or(op.version(), |it| it.version));
+    let target = VersionTarget::new(
+        bucket,
+        key,
+        foreign.map_or(op.version(), |foreign| foreign.version),
+    );
     for action in additional_actions(state, op, foreign) {
         authorize_version(handler, ctx, state, action, target).await?;
     }
@@ -176,10 +181,8 @@ fn additional_actions(
     op: &Op,
     foreign: Option<&ForeignRequest>,
 ) -> impl Iterator<Item = Action> + use<> {
-    let (lock, changed) = (
-        requested_lock(op),
-        foreign.map(|it| it.changed).unwrap_or_default(),
-    );
+    let lock = requested_lock(op);
+    let changed = foreign.map(|foreign| foreign.changed).unwrap_or_default();
     let is_delete = matches!(op, Op::DeleteObject(_));
     let sets_tags = changed.tags.is_some() || new_tags(op).is_some_and(|tags| !tags.is_empty());
     let required = [
@@ -187,7 +190,7 @@ fn additional_actions(
             Action::PutObjectRetention,
             lock.retention.is_some()
                 || changed.retention.is_some()
-                || foreign.is_some_and(|it| skips_default_retention(state, op, it)),
+                || foreign.is_some_and(|foreign| skips_default_retention(state, op, foreign)),
         ),
         (
             Action::PutObjectLegalHold,
@@ -232,7 +235,7 @@ async fn check_effects_not_denied(
     let mut removes_version = is_delete && !foreign.is_delete_marker;
     let bucket = state.buckets.get(target.bucket.as_str());
     // With versioning enabled, no ordinary write replaces the null version.
-    if let Some(bucket) = bucket.filter(|it| it.versioning == Versioning::Enabled)
+    if let Some(bucket) = bucket.filter(|bucket| bucket.versioning == Versioning::Enabled)
         && target.version == Some(VersionId::Null)
         && !matches!(op, Op::CopyObject(_))
     {
@@ -259,7 +262,8 @@ async fn check_effects_not_denied(
 /// That ARN does not permit creating the bucket. But clients such as rclone send CreateBucket
 /// before they upload, and continue only if the response is that it already exists.
 fn is_usable_bucket(ctx: &RequestContext, state: &State, name: &BucketName) -> bool {
-    let (action, bucket) = (Action::CreateBucket, Resource::Bucket(name.clone()));
+    let action = Action::CreateBucket;
+    let bucket = Resource::Bucket(name.clone());
     let is_allowed = |key| {
         ctx.authorize(state, action, Resource::Object(name.clone(), key))
             .is_ok()
@@ -311,7 +315,8 @@ async fn with_upload_keys(
     let id = upload_id(op).filter(|_| *ctx.identity() != Identity::Anonymous)?;
     let bucket = state.buckets.get(op.bucket()?.as_str())?.id();
     let (_, upload) = find_upload(handler, bucket, op.key()?, id).await.ok()?;
-    let (method, key_id) = (format!("s3:{SSE_HEADER}"), format!("s3:{KEY_ID_HEADER}"));
+    let method = format!("s3:{SSE_HEADER}");
+    let key_id = format!("s3:{KEY_ID_HEADER}");
     let mut keys = ConditionValues::default();
     match envelope_kind(&upload.metadata) {
         None | Some(EnvelopeKind::SseC) => {}
@@ -382,7 +387,8 @@ async fn prepare_decision(
 ) -> Result<(Resource, PolicySet, ConditionValues), S3Error> {
     let resource = Resource::Object(target.bucket.clone(), target.key.clone());
     let policy_set = ctx.policy_set(state, &resource)?;
-    let (existing, mut tags) = (state.buckets.get(target.bucket.as_str()), Vec::new());
+    let existing = state.buckets.get(target.bucket.as_str());
+    let mut tags = Vec::new();
     if let Some(bucket) = existing.filter(|_| policy_set.uses_object_tags()) {
         let found = look_up(handler, bucket.id(), target.key, target.version).await?;
         tags = found.map_or(tags, |found| found.metadata.tags);
@@ -404,9 +410,9 @@ pub(crate) fn is_allowed_on(
     let resource = Resource::Object(target.bucket.clone(), target.key.clone());
     let extra = version_conditions(target.version, &found.metadata.tags);
     let policy_set = req.ctx.policy_set(&req.state, &resource);
-    policy_set.is_ok_and(|it| {
+    policy_set.is_ok_and(|policies| {
         req.ctx
-            .authorize_with(&it, action, resource, &extra)
+            .authorize_with(&policies, action, resource, &extra)
             .is_ok()
     })
 }

@@ -70,7 +70,7 @@ impl BodyState {
         let Some(traffic) = self
             .admission
             .traffic()
-            .filter(|it| !it.try_transfer(bytes))
+            .filter(|traffic| !traffic.try_transfer(bytes))
         else {
             return Duration::ZERO;
         };
@@ -254,7 +254,8 @@ impl RequestBody {
             content_length: Some(size),
             ..BodyHeaders::default()
         };
-        let (incoming, metadata) = (IncomingBody::default(), ObjectMetadata::default());
+        let incoming = IncomingBody::default();
+        let metadata = ObjectMetadata::default();
         let body = Self::new(incoming, &headers, PayloadAuth::NONE, body_state, metadata)?;
         Ok(Self {
             decoder: BodyDecoder::Entry(data),
@@ -269,7 +270,9 @@ impl RequestBody {
         buffered: Bytes,
         fields: &BodyHeaders,
     ) {
-        (self.size, self.md5, self.declared) = (file.size(), fields.md5, fields.checksum);
+        self.size = file.size();
+        self.md5 = fields.md5;
+        self.declared = fields.checksum;
         self.checksummer = self
             .declared
             .map(|checksum| Checksummer::new(checksum.algorithm()));
@@ -291,9 +294,10 @@ impl RequestBody {
     /// Fails with `MissingContentLength` if no size was declared. HTTP treats such a body as empty,
     /// so the write would replace the object with an empty one.
     pub(crate) fn require_declared_size(&self) -> Result<(), S3Error> {
-        match self.is_size_declared {
-            true => Ok(()),
-            false => Err(ErrorCode::MissingContentLength.into()),
+        if self.is_size_declared {
+            Ok(())
+        } else {
+            Err(ErrorCode::MissingContentLength.into())
         }
     }
 

@@ -56,7 +56,8 @@ pub(crate) fn describe(
             context.set("s3:delimiter", delimiter.as_str());
         }
     }
-    let (mut tags, mut lock) = (new_tags(op), requested_lock(op));
+    let mut tags = new_tags(op);
+    let mut lock = requested_lock(op);
     match document {
         Some(EarlyDocument::Tags(new)) => tags = Some(new),
         Some(EarlyDocument::Retention(retention)) => lock.retention = *retention,

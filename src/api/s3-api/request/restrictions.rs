@@ -104,9 +104,10 @@ fn check_foreign(state: &State, request: &Request) -> Result<(), S3Error> {
             "The bucket cannot hold versions from another deployment. Enable versioning first.",
         ));
     }
-    match foreign.is_check {
-        true => Err(ErrorCode::ReplicationPermissionCheck.into()),
-        false => Ok(()),
+    if foreign.is_check {
+        Err(ErrorCode::ReplicationPermissionCheck.into())
+    } else {
+        Ok(())
     }
 }
 
@@ -140,15 +141,16 @@ fn check_acl(state: &State, request: &Request) -> Result<(), S3Error> {
     if is_public
         && bucket
             .public_access_block
-            .is_some_and(|it| it.block_public_acls)
+            .is_some_and(|block| block.block_public_acls)
     {
         let message = "The ACL is public, and the bucket's public access block has BlockPublicAcls \
                        on. Omit the ACL.";
         return Err(S3Error::new(ErrorCode::AccessDenied, message));
     }
-    match bucket.ownership == enforced {
-        true => Err(ErrorCode::AccessControlListNotSupported.into()),
-        false => Ok(()),
+    if bucket.ownership == enforced {
+        Err(ErrorCode::AccessControlListNotSupported.into())
+    } else {
+        Ok(())
     }
 }
 
@@ -186,7 +188,9 @@ fn check_extension_signed(
             .is_version_2()
             .then_some("Signature Version 2 with x-minio-force-delete or x-minio-extract"),
         None => signature
-            .filter(|it| request.foreign.is_some() && (it.is_presigned() || it.is_version_2()))
+            .filter(|signature| {
+                request.foreign.is_some() && (signature.is_presigned() || signature.is_version_2())
+            })
             .map(|_| "Replication through a presigned URL or with Signature Version 2"),
     };
     unsupported.map_or(Ok(()), |feature| Err(S3Error::not_implemented(feature)))

@@ -60,12 +60,13 @@ mod tests {
     async fn run_for(seconds: u64, fails: bool) -> Result<Option<String>, ErrorCode> {
         let work = async move {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
-            match fails {
-                true => Err(ErrorCode::PreconditionFailed.into()),
-                false => Ok(S3Response::xml(
+            if fails {
+                Err(ErrorCode::PreconditionFailed.into())
+            } else {
+                Ok(S3Response::xml(
                     StatusCode::OK,
                     Document::without_namespace("A").finish(),
-                )),
+                ))
             }
         };
         let response = with_keep_alive(work).await.map_err(|error| error.code)?;

@@ -113,11 +113,12 @@ impl<'a, B: Body> EncryptingBody<'a, B> {
     /// A re-wrap job that has already started may have scanned this key before the version existed.
     /// A job that starts later will find the version.
     pub(crate) async fn rewrap_if_outdated(&mut self, version: VersionId) -> Result<(), S3Error> {
-        let (handler, object) = (self.handler, self.object);
+        let handler = self.handler;
+        let object = self.object;
         let Some(state) = self
             .state
             .as_ref()
-            .filter(|it| it.sse_mode.has_outdated_key(handler))
+            .filter(|state| state.sse_mode.has_outdated_key(handler))
         else {
             return Ok(());
         };

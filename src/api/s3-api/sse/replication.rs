@@ -51,9 +51,10 @@ impl ReplicationDecryptor {
             .metadata
             .encryption_context(self.deployment, bucket, key);
         let data_key = envelope.unwrap_key(&bucket_key.map_err(unavailable)?, &context);
-        let name = match wrapped.master == self.keyring.source().default_key() {
-            true => String::new(),
-            false => wrapped.master.clone(),
+        let name = if wrapped.master == self.keyring.source().default_key() {
+            String::new()
+        } else {
+            wrapped.master.clone()
         };
         let is_kms = matches!(envelope.kind(), EnvelopeKind::SseKms { .. });
         Ok((data_key.map_err(corrupt)?, is_kms.then_some(name)))

@@ -306,10 +306,8 @@ fn is_public_allow(statement: &Value) -> bool {
 
 /// Replaces the anonymous permission for `target`, leaving the rest of the policy unchanged.
 fn with_permission(mut policy: Value, target: &RemotePath, permission: Permission) -> Value {
-    let (objects, bucket) = (
-        objects_arn(target),
-        format!("arn:aws:s3:::{}", target.bucket),
-    );
+    let objects = objects_arn(target);
+    let bucket = format!("arn:aws:s3:::{}", target.bucket);
     let condition = match target.key.as_str() {
         "" => Value::Null,
         prefix => json!({ "StringEquals": { "s3:prefix": [prefix] } }),
@@ -379,7 +377,8 @@ fn granted_permission(policy: &Value, target: &RemotePath) -> Permission {
     let applies = |statement: &&Value| {
         is_public_allow(statement) && contains_value(&statement["Resource"], &objects)
     };
-    let (mut reads, mut writes) = (false, false);
+    let mut reads = false;
+    let mut writes = false;
     for statement in statements.filter(applies) {
         let allows = |expected| {
             contains_value(&statement["Action"], expected)

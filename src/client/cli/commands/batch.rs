@@ -85,10 +85,8 @@ impl BatchCommand {
             }
             Self::Status(job) | Self::Describe(job) | Self::Cancel(job) => &job.alias,
         };
-        let (client, output) = (
-            session.client(&session.parse_remote(alias)?.alias)?,
-            session.output,
-        );
+        let client = session.client(&session.parse_remote(alias)?.alias)?;
+        let output = session.output;
         let request = |method, path| AdminRequest::new(&client, method, path);
         let line =
             |job: &JobSummary| format!("{}  {}  {}  {}", job.id, job.kind, job.user, job.started);
@@ -134,15 +132,17 @@ pub(crate) async fn wait_for_job(
     client: &S3Client,
     id: &str,
 ) -> Result<(), Error> {
-    let bar = match session.output.shows_progress() {
-        true => ProgressBar::new_spinner(),
-        false => ProgressBar::hidden(),
+    let bar = if session.output.shows_progress() {
+        ProgressBar::new_spinner()
+    } else {
+        ProgressBar::hidden()
     };
     let (metric, json, mut report) = loop {
         let request = AdminRequest::new(client, Method::GET, "status-job").query("jobId", id);
         let (JobStatus { last_metric }, json) = request.read_document().await?;
         let metric = last_metric.ok_or_else(|| Error::InvalidResponse(id.to_owned()))?;
-        let (rewrapped, failed) = (metric.rotation.objects, metric.rotation.objects_failed);
+        let rewrapped = metric.rotation.objects;
+        let failed = metric.rotation.objects_failed;
         let line = format!("{id}: {rewrapped} re-wrapped, {failed} failed");
         if metric.complete || metric.failed {
             break (metric, json, line);

@@ -42,9 +42,10 @@ impl CorsCommand {
         let request = |method| ApiRequest::new(method, &target.bucket, "").query("cors", "");
         let (record, line) = match &self {
             Self::Set { file, .. } => {
-                let document = match file.as_os_str() == "-" {
-                    true => read_to_string(stdin()).map_err(Error::Input)?,
-                    false => fs::read_to_string(file).map_err(Error::file(file))?,
+                let document = if file.as_os_str() == "-" {
+                    read_to_string(stdin()).map_err(Error::Input)?
+                } else {
+                    fs::read_to_string(file).map_err(Error::file(file))?
                 };
                 client
                     .send(&request(Method::PUT).body(document).with_content_md5())

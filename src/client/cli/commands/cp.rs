@@ -255,9 +255,11 @@ impl CpArgs {
         target: &Location,
         into_folder: bool,
     ) -> Result<(), Error> {
-        let (session, now) = (job.session, now());
+        let session = job.session;
+        let now = now();
         let source = session.parse_location(path);
-        let (version, mode) = (self.version_id.as_deref(), self.when.list_mode());
+        let version = self.version_id.as_deref();
+        let mode = self.when.list_mode();
         let resource = session.stat_version(&source, version, mode).await?;
         if let Resource::File(_, entry) | Resource::Object(RemoteObject { entry, .. }) = &resource {
             let to = if into_folder {
@@ -279,9 +281,10 @@ impl CpArgs {
             )));
         }
         // As in rsync, a trailing slash copies only the folder's contents.
-        let target = match path.ends_with('/') || matches!(base_name(path), "." | "..") {
-            true => target.clone(),
-            false => target.join(base_name(path))?,
+        let target = if path.ends_with('/') || matches!(base_name(path), "." | "..") {
+            target.clone()
+        } else {
+            target.join(base_name(path))?
         };
         let mut list = session.list_with_mode(&source, mode, Depth::Recursive)?;
         while let Some(entry) = list.next().await? {

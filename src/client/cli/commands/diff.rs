@@ -48,7 +48,8 @@ impl DiffArgs {
             let name = entry.map(|entry| entry.name.clone()).unwrap_or_default();
             Ok((name, self.compare(session, &folders, pair, &cache).await))
         });
-        let (mut results, mut failed) = (pin!(results.try_buffered(COMPARE_CONCURRENCY)), 0);
+        let mut results = pin!(results.try_buffered(COMPARE_CONCURRENCY));
+        let mut failed = 0;
         while let Some((name, result)) = results.try_next().await? {
             let difference = result.unwrap_or_else(|error| {
                 session.output.print_error(&session.program, &error);
@@ -107,7 +108,8 @@ fn print(
     right: &Location,
     difference: Difference,
 ) -> Result<(), Error> {
-    let (first, second) = (session.url(left)?, session.url(right)?);
+    let first = session.url(left)?;
+    let second = session.url(right)?;
     let (line, first, second) = match difference {
         Difference::OnlyInFirst => (format!("< {left}"), first, String::new()),
         Difference::OnlyInSecond => (format!("> {right}"), String::new(), second),

@@ -52,7 +52,8 @@ impl EncryptCommand {
                 (path, Method::PUT, Some(Encryption::SseS3))
             }
             Self::Set(SetCommand::SseKms { key, path }) => {
-                let (key, context) = (Some(key), String::new());
+                let key = Some(key);
+                let context = String::new();
                 (path, Method::PUT, Some(Encryption::SseKms { key, context }))
             }
             Self::Info(BucketArgs { path }) => (path, Method::GET, None),

@@ -115,9 +115,10 @@ pub(crate) struct FilterArgs {
 
 impl FilterArgs {
     fn groups(&self) -> &[EventGroup] {
-        match self.event.is_empty() {
-            true => &EventGroup::DEFAULT,
-            false => &self.event,
+        if self.event.is_empty() {
+            &EventGroup::DEFAULT
+        } else {
+            &self.event
         }
     }
 
@@ -129,8 +130,8 @@ impl FilterArgs {
         let names = self.groups().iter().flat_map(|group| group.event_names());
         EventFilter {
             events: names.map(|name| (*name).to_owned()).collect(),
-            prefix: self.prefix.clone().filter(|it| !it.is_empty()),
-            suffix: self.suffix.clone().filter(|it| !it.is_empty()),
+            prefix: self.prefix.clone().filter(|prefix| !prefix.is_empty()),
+            suffix: self.suffix.clone().filter(|suffix| !suffix.is_empty()),
         }
     }
 }
@@ -158,15 +159,20 @@ impl Rule {
 
     fn parse(element: &Element) -> Option<Self> {
         let name = element.name.strip_suffix("Configuration")?;
-        let (_, destination) = DESTINATIONS.into_iter().find(|(_, it)| *it == name)?;
+        let (_, destination) = DESTINATIONS
+            .into_iter()
+            .find(|(_, destination)| *destination == name)?;
         let key_rule = |name: &str| {
             let filter = element.child("Filter").ok()??;
             let mut rules = filter.child("S3Key").ok()??.children.iter();
             let rule = rules.find(|rule| child_text(rule, "Name").eq_ignore_ascii_case(name))?;
             Some(child_text(rule, "Value").to_owned()).filter(|value| !value.is_empty())
         };
-        let events = element.children.iter().filter(|it| it.name == "Event");
-        let events = events.filter_map(|it| it.trimmed_text().ok());
+        let events = element
+            .children
+            .iter()
+            .filter(|child| child.name == "Event");
+        let events = events.filter_map(|event| event.trimmed_text().ok());
         Some(Self {
             destination,
             id: child_text(element, "Id").to_owned(),
@@ -216,10 +222,10 @@ impl Configuration {
     async fn save(&self, client: &S3Client, bucket: &str) -> Result<(), Error> {
         let mut document = Document::new(ROOT);
         for rule in &self.rules {
-            document.element(&format!("{}Configuration", rule.destination), |d| {
-                d.optional("Id", Some(&*rule.id).filter(|id| !id.is_empty()));
-                write_event_filter(d, &rule.filter);
-                d.text(rule.destination, &rule.arn);
+            document.element(&format!("{}Configuration", rule.destination), |xml| {
+                xml.optional("Id", Some(&*rule.id).filter(|id| !id.is_empty()));
+                write_event_filter(xml, &rule.filter);
+                xml.text(rule.destination, &rule.arn);
             });
         }
         if self.has_event_bridge {
@@ -233,7 +239,9 @@ impl Configuration {
     /// Adds a rule. Returns `false` if it exists already.
     fn add(&mut self, arn: &str, filter: EventFilter) -> Result<bool, Error> {
         let service = arn.split(':').nth(2);
-        let found = DESTINATIONS.iter().find(|(it, _)| Some(*it) == service);
+        let found = DESTINATIONS
+            .iter()
+            .find(|(known, _)| Some(*known) == service);
         let (_, destination) = found.ok_or_else(|| {
             Error::Usage(format!(
                 "`{arn}` is not the ARN of a notification target; `admin info` lists them"
@@ -252,7 +260,8 @@ impl Configuration {
 
     /// Removes the selected rules of a target, or all rules.
     fn remove(&mut self, arn: Option<&str>, selection: &FilterArgs) -> Result<(), Error> {
-        let (before, filter) = (self.rules.len(), selection.to_filter());
+        let before = self.rules.len();
+        let filter = selection.to_filter();
         self.rules.retain(|rule| {
             let has_filter = selection.is_unset() || rule.has_filter(&filter);
             arn.is_some_and(|arn| !rule.has_target(arn) || !has_filter)
@@ -299,7 +308,7 @@ impl EventCommand {
                     .filter_map(ValueEnum::to_possible_value);
                 let record = json!({
                     "arn": arn,
-                    "event": Vec::from_iter(groups.map(|it| it.get_name().to_owned())),
+                    "event": Vec::from_iter(groups.map(|group| group.get_name().to_owned())),
                     "prefix": filter.prefix.as_deref().unwrap_or_default(),
                     "suffix": filter.suffix.as_deref().unwrap_or_default(),
                 });

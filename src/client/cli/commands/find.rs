@@ -96,8 +96,10 @@ impl FindArgs {
         session: &Session,
         previous: &SeenEntries,
     ) -> Result<(SeenEntries, usize), Error> {
-        let (folder, now) = (session.parse_location(&self.folder), now());
-        let (mut seen, mut failed) = (SeenEntries::new(), 0);
+        let folder = session.parse_location(&self.folder);
+        let now = now();
+        let mut seen = SeenEntries::new();
+        let mut failed = 0;
         for root in search_roots(session, &folder).await? {
             let mode = if self.versions {
                 ListMode::Versions

@@ -34,9 +34,10 @@ impl ReadyArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let alias = session.parse_remote(&self.alias)?.alias;
         let client = anonymous_client(session, &alias, &session.client(&alias)?.url())?;
-        let path = match self.cluster_read {
-            true => "minio/health/cluster/read",
-            false => "minio/health/cluster",
+        let path = if self.cluster_read {
+            "minio/health/cluster/read"
+        } else {
+            "minio/health/cluster"
         };
         let mut request = ApiRequest::service(Method::GET, path);
         if self.maintenance {
@@ -121,9 +122,10 @@ impl PingArgs {
             session.output.print(json!({ "serverMap": totals }), "")?;
         }
         let failed: usize = nodes.iter().map(|node| node.failed as usize).sum();
-        match failed == 0 || self.exit_condition_met(&nodes) {
-            true => Ok(()),
-            false => Err(Error::PartialFailure(failed)),
+        if failed == 0 || self.exit_condition_met(&nodes) {
+            Ok(())
+        } else {
+            Err(Error::PartialFailure(failed))
         }
     }
 

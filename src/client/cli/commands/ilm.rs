@@ -164,7 +164,8 @@ impl AddArgs {
 
 impl EditArgs {
     async fn run(self, session: &Session) -> Result<(), Error> {
-        let (id, path) = (&self.id, &self.target.path);
+        let id = &self.id;
+        let path = &self.target.path;
         let (client, remote) = session.resolve_bucket(path)?;
         let mut rules = fetch_rules(&client, &remote.bucket).await?;
         let rule = rules.iter_mut().find(|rule| rule["ID"] == **id);

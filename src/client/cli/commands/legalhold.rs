@@ -41,7 +41,8 @@ impl LegalHoldCommand {
     }
 
     async fn apply(&self, session: &Session, selected: &Selected) -> Result<(), Error> {
-        let (client, key) = (session.client(&selected.path.alias)?, &selected.path.key);
+        let client = session.client(&selected.path.alias)?;
+        let key = &selected.path.key;
         let (status, line) = if let Self::Info(_) = self {
             let invalid = |_| Error::InvalidResponse(selected.path.to_string());
             let is_on = match client
@@ -59,7 +60,8 @@ impl LegalHoldCommand {
             let request = selected.request(Method::PUT, "legal-hold");
             let request = request.body(legal_hold(is_on)).with_content_md5();
             client.send(&request).await?;
-            let (done, name) = (if is_on { "set" } else { "cleared" }, selected.quote(key));
+            let done = if is_on { "set" } else { "cleared" };
+            let name = selected.quote(key);
             let line = format!("Object legal hold successfully {done} for {name}.");
             (Some(legal_hold_name(is_on)), line)
         };

@@ -86,9 +86,10 @@ impl LsArgs {
     }
 
     fn list_mode(&self) -> ListMode {
-        match self.incomplete {
-            true => ListMode::Uploads,
-            false => self.history.list_mode(),
+        if self.incomplete {
+            ListMode::Uploads
+        } else {
+            self.history.list_mode()
         }
     }
 
@@ -98,7 +99,8 @@ impl LsArgs {
         location: &Location,
         total: &mut Total,
     ) -> Result<(), Error> {
-        let (url, folder) = (session.url(location)?, session.url(&location.as_folder())?);
+        let url = session.url(location)?;
+        let folder = session.url(&location.as_folder())?;
         if let Location::Remote(remote) = location
             && remote.bucket.is_empty()
         {
@@ -262,8 +264,9 @@ fn print_entry(
 
 /// Formats the modification time, or blanks for folders, which have none unless they are buckets.
 fn format_modified(entry: &ListEntry) -> String {
-    match entry.modified == Timestamp::default() {
-        true => " ".repeat("2026-12-18 17:03:14 UTC".len()),
-        false => format_time(entry.modified),
+    if entry.modified == Timestamp::default() {
+        " ".repeat("2026-12-18 17:03:14 UTC".len())
+    } else {
+        format_time(entry.modified)
     }
 }

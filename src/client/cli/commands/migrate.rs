@@ -90,10 +90,8 @@ pub(crate) struct MigrateArgs {
 
 impl MigrateArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (source, target) = (
-            connect(session, &self.source)?,
-            connect(session, &self.target)?,
-        );
+        let source = connect(session, &self.source)?;
+        let target = connect(session, &self.target)?;
         if self.moves && !self.accept_only_copy && !self.check {
             return Err(Error::Usage(format!(
                 "--move deletes the objects from `{}`, and leaves no fallback. Preview it with --check, \
@@ -102,15 +100,17 @@ impl MigrateArgs {
             )));
         }
         let options = self.options();
-        let (mode, merges) = (options.mode, options.own_data == OwnData::Keep);
+        let mode = options.mode;
+        let merges = options.own_data == OwnData::Keep;
         let progress = run_reported(session.output, async |reporter| {
             migrate::run(source, target, options, reporter).await
         })
         .await?;
         // Only a verification shows whether a failure has left a difference.
-        let problems = match mode == Mode::Presync || merges {
-            true => progress.differences + progress.failures,
-            false => progress.differences,
+        let problems = if mode == Mode::Presync || merges {
+            progress.differences + progress.failures
+        } else {
+            progress.differences
         };
         let mut text = summary(mode, &progress, problems);
         if merges {
@@ -345,9 +345,11 @@ fn describe(progress: &Progress, elapsed: Duration) -> (Value, String) {
         Phase::Copy => ("copy", "Copying"),
         Phase::Verify => ("verify", "Verifying"),
     };
-    (record["phase"], record["versionsListed"]) = (json!(phase), json!(progress.listed));
+    record["phase"] = json!(phase);
+    record["versionsListed"] = json!(progress.listed);
     if progress.phase != Phase::Copy {
-        let (listed, rate) = (progress.listed, rate(progress.listed));
+        let listed = progress.listed;
+        let rate = rate(progress.listed);
         return (record, format!("{label}: {listed} versions, {rate}/s"));
     }
     let remaining = progress.remaining_time(elapsed);

@@ -96,7 +96,8 @@ async fn list_source_buckets(
             Ok(Some(buckets.into_iter().map(|(name, _)| name).collect()))
         }
         (Location::Local(_), Location::Remote(server)) if server.bucket.is_empty() => {
-            let (mut list, mut names) = (session.list(source, Depth::Shallow)?, Vec::new());
+            let mut list = session.list(source, Depth::Shallow)?;
+            let mut names = Vec::new();
             while let Some(entry) = list.next().await? {
                 let Some(name) = entry.name.strip_suffix('/') else {
                     return Err(Error::Usage(format!(
@@ -169,7 +170,12 @@ impl MirrorArgs {
         let mut copies = CopyQueue::new(session, options);
         let folders = match list_source_buckets(session, source, target).await? {
             Some(mut names) => {
-                names.retain(|name| !self.exclude_bucket.iter().any(|it| glob_matches(it, name)));
+                names.retain(|name| {
+                    !self
+                        .exclude_bucket
+                        .iter()
+                        .any(|pattern| glob_matches(pattern, name))
+                });
                 let join = |name: &String| Ok((source.join(name)?, target.join(name)?));
                 names.iter().map(join).collect::<Result<_, Error>>()?
             }
@@ -239,7 +245,8 @@ struct FolderSync<'a> {
 
 impl FolderSync<'_> {
     async fn run(&self, copies: &mut CopyQueue) -> Result<(), Error> {
-        let (args, session) = (self.args, self.session);
+        let args = self.args;
+        let session = self.session;
         let source_list = session.list(self.source, Depth::Recursive)?;
         let target_list = args.prepare_target(session, self.source, self.target);
         let pairs = MergedListing::new(source_list, target_list.await?).into_stream();
@@ -251,11 +258,13 @@ impl FolderSync<'_> {
             Ok((entry, existing, change))
         });
         let mut plans = pin!(plans.try_buffered(COMPARE_CONCURRENCY));
-        let (mut extra, mut source_empty, totals_before) = (Vec::new(), true, copies.totals());
+        let mut extra = Vec::new();
+        let mut source_empty = true;
+        let totals_before = copies.totals();
         while let Some((entry, existing, change)) = plans.try_next().await? {
             let Some(entry) = entry else {
-                let removable = existing.filter(|it| args.remove && !args.is_excluded(it));
-                extra.extend(removable.map(|it| it.name));
+                let removable = existing.filter(|entry| args.remove && !args.is_excluded(entry));
+                extra.extend(removable.map(|entry| entry.name));
                 continue;
             };
             let is_folder_marker = entry.name.is_empty() || entry.name.ends_with('/');
@@ -273,9 +282,10 @@ impl FolderSync<'_> {
         if copies.totals() != totals_before && !args.transfer.preserve {
             self.warn_about_locks().await?;
         }
-        match args.remove {
-            true => self.remove_extra(copies, extra, source_empty).await,
-            false => Ok(()),
+        if args.remove {
+            self.remove_extra(copies, extra, source_empty).await
+        } else {
+            Ok(())
         }
     }
 
@@ -292,7 +302,8 @@ impl FolderSync<'_> {
             let message = format!("`{to}` already exists and differs: add --overwrite");
             return Err(Error::Usage(message));
         }
-        let (from, dry_run) = (self.source.join(&entry.name)?, self.args.dry_run);
+        let from = self.source.join(&entry.name)?;
+        let dry_run = self.args.dry_run;
         let (len, line) = match (change, &to) {
             (Change::Update(_), _) if dry_run => (0, format!("Would update `{to}`.")),
             _ if dry_run => (entry.size, format!("Would copy `{from}` -> `{to}`")),

@@ -57,8 +57,8 @@ impl CatArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         for path in &self.paths {
             if let Some(number) = self.part_number {
-                let (location, version) =
-                    (session.parse_location(path), self.version_id.as_deref());
+                let location = session.parse_location(path);
+                let version = self.version_id.as_deref();
                 let Resource::Object(object) = session
                     .stat_version(&location, version, self.when.list_mode())
                     .await?
@@ -174,7 +174,8 @@ impl PipeArgs {
             }
             Location::Remote(_) => self.upload(session, input).await?,
         }
-        let (len, target) = (progress.position(), &self.path);
+        let len = progress.position();
+        let target = &self.path;
         session.output.print(
             json!({ "target": target, "size": len }),
             format!("{len} bytes -> `{target}`"),
@@ -265,18 +266,20 @@ impl StatArgs {
             return stat_bucket(session, &client, target).await;
         }
         for (name, _) in client.list_buckets().await? {
-            match self.verbose {
-                true => stat_bucket(session, &client, &target.join(&name)).await?,
-                false => print_stat(session, Resource::Folder, &name).await?,
+            if self.verbose {
+                stat_bucket(session, &client, &target.join(&name)).await?;
+            } else {
+                print_stat(session, Resource::Folder, &name).await?;
             }
         }
         Ok(())
     }
 
     async fn stat_folder(&self, session: &Session, folder: &Location) -> Result<(), Error> {
-        let depth = match self.recursive {
-            true => Depth::Recursive,
-            false => Depth::Shallow,
+        let depth = if self.recursive {
+            Depth::Recursive
+        } else {
+            Depth::Shallow
         };
         let mut list = session.list_with_mode(folder, self.history.list_mode(), depth)?;
         while let Some(entry) = list.next().await? {
@@ -400,7 +403,8 @@ async fn stat_bucket(
     client: &S3Client,
     target: &RemotePath,
 ) -> Result<(), Error> {
-    let (name, region) = (&target.bucket, client.find_region(&target.bucket).await?);
+    let name = &target.bucket;
+    let region = client.find_region(&target.bucket).await?;
     let versioning = version::versioning_status(client, name).await?;
     let mut record = json!({
         "name": format!("{name}/"), "type": "folder", "size": 0, "location": region, "lastModified": s3_types::iso8601(now()),

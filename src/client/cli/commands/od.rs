@@ -83,7 +83,8 @@ impl OdArgs {
                 upload.run(stream, None).await?;
             }
         }
-        let (len, millis) = (progress.position(), started.elapsed().as_millis().max(1));
+        let len = progress.position();
+        let millis = started.elapsed().as_millis().max(1);
         let kind = |location: &Location| match location {
             Location::Local(_) => "FS",
             Location::Remote(_) => "S3",
@@ -101,7 +102,8 @@ impl OdArgs {
             parts => format!("Parts: {parts}"),
         };
         let rate = u64::try_from(u128::from(len) * 1000 / millis).unwrap_or(u64::MAX);
-        let (len, rate) = (format_spaced(len), format_spaced(rate));
+        let len = format_spaced(len);
+        let rate = format_spaced(rate);
         let line = format!("Transferred: {len}, {parts}, Time: {millis}ms, Speed: {rate}/s");
         session.output.print(record, line)
     }
@@ -126,9 +128,10 @@ impl<'a> Operands<'a> {
                 _ => return Err(invalid()),
             }
         }
-        match operands.source.is_empty() || operands.target.is_empty() {
-            true => Err(Error::Usage("both if= and of= are required".to_owned())),
-            false => Ok(operands),
+        if operands.source.is_empty() || operands.target.is_empty() {
+            Err(Error::Usage("both if= and of= are required".to_owned()))
+        } else {
+            Ok(operands)
         }
     }
 
@@ -161,10 +164,8 @@ impl<'a> Operands<'a> {
             }
             Ok(file)
         };
-        let (mut file, name) = (
-            open().map_err(Error::file(path))?.take(len),
-            path.to_owned(),
-        );
+        let mut file = open().map_err(Error::file(path))?.take(len);
+        let name = path.to_owned();
         let chunks = std::iter::from_fn(move || {
             let mut bytes = Vec::new();
             match file.by_ref().take(MIN_CHUNK_LEN).read_to_end(&mut bytes) {
@@ -197,7 +198,8 @@ impl<'a> Operands<'a> {
             ));
         }
         if self.parts == 0 {
-            let (len, is_upload) = (object.entry.size, matches!(target, Location::Remote(_)));
+            let len = object.entry.size;
+            let is_upload = matches!(target, Location::Remote(_));
             return Ok(Transfer {
                 part_len: if is_upload { len.min(MIN_CHUNK_LEN) } else { 0 },
                 parts: if is_upload {

@@ -134,7 +134,7 @@ impl Source {
             .parse_xml("ReplicationConfiguration")?
             .children
             .iter()
-            .all(|it| it.name != "Rule")
+            .all(|child| child.name != "Rule")
         {
             return Ok(Vec::new());
         }
@@ -251,7 +251,7 @@ async fn list(session: &Session, path: &str, status: Option<&str>) -> Result<(),
     }
     for rule in &rules {
         let target = targets.iter().find(|target| target.arn == rule.target);
-        let remote = target.map(|it| format!("{}/{}", it.endpoint, it.target_bucket));
+        let remote = target.map(|target| format!("{}/{}", target.endpoint, target.target_bucket));
         let mut text = format!("Remote Bucket: {}\n", remote.unwrap_or_default());
         let tags: Vec<_> = rule
             .tags
@@ -282,7 +282,8 @@ async fn list(session: &Session, path: &str, status: Option<&str>) -> Result<(),
 
 impl RemoveArgs {
     async fn run(self, session: &Session) -> Result<(), Error> {
-        let (path, source) = (&self.path, Source::resolve(session, &self.path)?);
+        let path = &self.path;
+        let source = Source::resolve(session, &self.path)?;
         let line = match &self.id {
             None => {
                 source.save_rules(&[]).await?;

@@ -112,8 +112,8 @@ impl RetentionCommand {
             let request = request(Method::PUT).body(document).with_content_md5();
             client.send(&request).await?;
         }
-        let mode = default_retention.map_or("", |it| it.mode.as_str());
-        let validity = match default_retention.map(|it| it.period) {
+        let mode = default_retention.map_or("", |retention| retention.mode.as_str());
+        let validity = match default_retention.map(|retention| retention.period) {
             Some(RetentionPeriod::Days(days)) => format!("{days}DAYS"),
             Some(RetentionPeriod::Years(years)) => format!("{years}YEARS"),
             None => "0".to_owned(),
@@ -144,7 +144,8 @@ async fn change(
         Some(_) => ("set", "set"),
         None => ("clear", "cleared"),
     };
-    let (path, mode) = (selected.path.to_string(), retention.map(|it| it.mode));
+    let path = selected.path.to_string();
+    let mode = retention.map(|retention| retention.mode);
     let name = selected.quote(&path);
     let record = json!({
         "op": op, "mode": mode.map_or("", RetentionMode::as_str), "validity": "", "urlpath": path,
@@ -155,10 +156,8 @@ async fn change(
 }
 
 async fn show(session: &Session, selected: &Selected, is_bulk: bool) -> Result<(), Error> {
-    let (client, path) = (
-        session.client(&selected.path.alias)?,
-        selected.path.to_string(),
-    );
+    let client = session.client(&selected.path.alias)?;
+    let path = selected.path.to_string();
     let retention = match client
         .send(&selected.request(Method::GET, "retention"))
         .await
@@ -168,11 +167,13 @@ async fn show(session: &Session, selected: &Selected, is_bulk: bool) -> Result<(
             parse_retention(&response?.body).map_err(|_| Error::InvalidResponse(path.clone()))?
         }
     };
-    let mode = retention.map(|it| it.mode.as_str());
+    let mode = retention.map(|retention| retention.mode.as_str());
     let mut status = mode.unwrap_or("NO RETENTION").to_owned();
     match retention {
-        Some(it) if it.until <= now() => status += " EXPIRED",
-        Some(it) if !is_bulk => status += &format!(", until {}", format_time(it.until)),
+        Some(retention) if retention.until <= now() => status += " EXPIRED",
+        Some(retention) if !is_bulk => {
+            status += &format!(", until {}", format_time(retention.until))
+        }
         _ => {}
     }
     let line = match (is_bulk, &selected.version) {
@@ -181,7 +182,9 @@ async fn show(session: &Session, selected: &Selected, is_bulk: bool) -> Result<(
         (false, Some(id)) => format!("Name    : {path}\nVersion : {id}\nMode    : {status}"),
     };
     // `mc` prints Go's zero time if there is no retention.
-    let until = retention.map_or("0001-01-01T00:00:00Z".to_owned(), |it| iso8601(it.until));
+    let until = retention.map_or("0001-01-01T00:00:00Z".to_owned(), |retention| {
+        iso8601(retention.until)
+    });
     let record = json!({
         "mode": mode.unwrap_or_default(), "until": until, "urlpath": path,
         "versionID": selected.version_id(), "error": null,

@@ -173,10 +173,12 @@ impl RmArgs {
                 let location = Location::Remote(target.clone());
                 let is_folder = self.version_id.is_none()
                     && matches!(session.stat(&location, None).await, Ok(Resource::Folder));
-                match is_folder {
-                    true => Err(folder_error(target)),
-                    false if self.force => Ok(None),
-                    false => Err(error),
+                if is_folder {
+                    Err(folder_error(target))
+                } else if self.force {
+                    Ok(None)
+                } else {
+                    Err(error)
                 }
             }
             Err(Error::Client(error)) if matches!(error.status(), Some(400 | 403)) => {
@@ -214,9 +216,10 @@ impl RmArgs {
             return Ok(());
         }
         if self.recursive || self.versions || self.non_current || self.incomplete {
-            return match (target.key.is_empty() || target.key.ends_with('/')) && !self.recursive {
-                true => Err(folder_error(target)),
-                false => self.remove_all(session, &client, target, failed).await,
+            return if (target.key.is_empty() || target.key.ends_with('/')) && !self.recursive {
+                Err(folder_error(target))
+            } else {
+                self.remove_all(session, &client, target, failed).await
             };
         }
         if target.key.is_empty() {
@@ -345,7 +348,8 @@ async fn purge(session: &Session, target: &RemotePath) -> Result<(), Error> {
             "`{target}` has no key: use `rb --force` to remove a bucket"
         )));
     }
-    let (client, mut headers) = (session.client(&target.alias)?, HeaderMap::new());
+    let client = session.client(&target.alias)?;
+    let mut headers = HeaderMap::new();
     headers.insert("x-minio-force-delete", HeaderValue::from_static("true"));
     target.on(&client).delete_object(None, &headers).await?;
     print_removed(session, target, None, None)

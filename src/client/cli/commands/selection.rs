@@ -78,10 +78,12 @@ impl SelectionArgs {
         apply: impl AsyncFn(&Selected) -> Result<(), Error>,
     ) -> Result<(), Error> {
         if !self.is_bulk() {
-            let (path, version) = (target, self.version_id.clone());
+            let path = target;
+            let version = self.version_id.clone();
             return apply(&Selected { path, version }).await;
         }
-        let (location, mode) = (Location::Remote(target), self.history.list_mode());
+        let location = Location::Remote(target);
+        let mode = self.history.list_mode();
         let mut failed = 0;
         let mut visit = async |resource| {
             let selected = match resource {

@@ -212,11 +212,12 @@ fn parse_lifetime(text: &str) -> Result<Duration, String> {
 }
 
 fn require_object(target: &RemotePath) -> Result<(), Error> {
-    match target.key.is_empty() || target.key.ends_with('/') {
-        true => Err(Error::Usage(format!(
+    if target.key.is_empty() || target.key.ends_with('/') {
+        Err(Error::Usage(format!(
             "`{target}` is not an object: add --recursive to share a folder"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 
@@ -265,7 +266,9 @@ fn print_share(
 ) -> Result<(), Error> {
     let url = str_field(details, "share");
     let seconds = lifetime.as_secs();
-    let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);
+    let days = seconds / 86_400;
+    let hours = seconds / 3600 % 24;
+    let minutes = seconds / 60 % 60;
     let record = json!({ "url": url, "share": share, "contentType": str_field(details, "contentType"), "timeLeft": u64::try_from(lifetime.as_nanos()).unwrap_or(u64::MAX) });
     let line = format!(
         "URL: {url}\nExpire: {days} days {hours} hours {minutes} minutes {} seconds\nShare: {share}\n",

@@ -138,7 +138,7 @@ impl Site {
         self.status
             .primary
             .as_ref()
-            .is_some_and(|it| it.deployment == other.status.deployment)
+            .is_some_and(|primary| primary.deployment == other.status.deployment)
     }
 
     pub(super) fn standby_url(&self) -> Option<&str> {
@@ -183,7 +183,9 @@ impl Site {
         margin_ms: u64,
         limit: Duration,
     ) -> Result<Self, Error> {
-        let (started, mut printed, mut goal_ms) = (Instant::now(), Instant::now(), None);
+        let started = Instant::now();
+        let mut printed = Instant::now();
+        let mut goal_ms = None;
         loop {
             let site = Self::fetch(Arc::clone(&self.client)).await?;
             let progress = &site.peer()?.progress;
@@ -203,7 +205,8 @@ impl Site {
     }
 
     fn print(&self, session: &Session) -> Result<(), Error> {
-        let (peer, status) = (self.peer()?, &self.status);
+        let peer = self.peer()?;
+        let status = &self.status;
         let progress = &peer.progress;
         let role = match (&status.standby, &status.primary) {
             (None, _) => "read-only standby of",
@@ -224,7 +227,12 @@ impl Site {
             ("Role:", format!("{role} {}", peer.url)),
             ("Complete up to:", complete),
         ];
-        rows.extend(progress.exceptions.iter().map(|it| ("Except:", it.clone())));
+        rows.extend(
+            progress
+                .exceptions
+                .iter()
+                .map(|exception| ("Except:", exception.clone())),
+        );
         rows.extend(
             status
                 .standby
@@ -367,13 +375,14 @@ impl PairArgs {
     }
 
     async fn add(&self, primary: &Site, standby: &Site, force: bool) -> Result<String, Error> {
-        let (mut target, is_new) = (self.target(standby)?, !standby.follows(primary));
+        let mut target = self.target(standby)?;
+        let is_new = !standby.follows(primary);
         if primary.status.primary.is_some() {
             return Err(
                 primary.refuse("is a standby. Name the primary first, or use `standby switch`")
             );
         }
-        let is_other = |it: &PeerSite| it.deployment != standby.status.deployment;
+        let is_other = |site: &PeerSite| site.deployment != standby.status.deployment;
         if primary.status.standby.as_ref().is_some_and(is_other) {
             return Err(primary.refuse("has another standby. Run `standby rm` first"));
         } else if is_new && primary.status.standby.is_some() {
@@ -442,7 +451,8 @@ impl PairArgs {
         }
         new.put("promote").send().await?;
         old.put("remove").send().await?;
-        let (old_name, new_name) = (&self.primary, &self.standby);
+        let old_name = &self.primary;
+        let new_name = &self.standby;
         let request = AddStandbyRequest {
             target,
             is_equal: is_pending && !force,

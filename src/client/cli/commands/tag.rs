@@ -53,12 +53,15 @@ impl TagCommand {
             // Validate the tags once, before touching any object.
             tags::parse(tags, s3_types::TagTarget::Object)?;
         }
-        let depth = match args.exclude_folders {
-            true => Depth::Shallow,
-            false => Depth::Recursive,
+        let depth = if args.exclude_folders {
+            Depth::Shallow
+        } else {
+            Depth::Recursive
         };
-        let apply =
-            async |it: &Selected| self.apply(session, &it.path, it.version.as_deref()).await;
+        let apply = async |selected: &Selected| {
+            self.apply(session, &selected.path, selected.version.as_deref())
+                .await
+        };
         args.selection.for_each(session, target, depth, apply).await
     }
 

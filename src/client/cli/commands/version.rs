@@ -48,7 +48,8 @@ impl VersionCommand {
                 excluded_prefixes,
                 exclude_folders,
             } => {
-                (exclusions.prefixes, exclusions.folders) = (excluded_prefixes, exclude_folders);
+                exclusions.prefixes = excluded_prefixes;
+                exclusions.folders = exclude_folders;
                 ("enable", bucket.path, Some(Versioning::Enabled))
             }
             Self::Suspend(bucket) => ("suspend", bucket.path, Some(Versioning::Suspended)),

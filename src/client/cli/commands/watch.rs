@@ -63,19 +63,18 @@ fn print_record(session: &Session, endpoint: &str, record: &Value) -> Result<(),
             .and_then(Value::as_str)
             .unwrap_or("")
     };
-    let (time, name, key) = (
-        text("/eventTime"),
-        text("/eventName"),
-        text("/s3/object/key"),
-    );
+    let time = text("/eventTime");
+    let name = text("/eventName");
+    let key = text("/s3/object/key");
     let mut path = format!("{endpoint}/{}", text("/s3/bucket/name"));
     if !key.is_empty() {
         path = format!("{path}/{key}");
     }
     let size = record["s3"]["object"]["size"].as_u64().unwrap_or(0);
-    let shown_size = match name.starts_with("s3:ObjectCreated:") {
-        true => format_size(size),
-        false => String::new(),
+    let shown_size = if name.starts_with("s3:ObjectCreated:") {
+        format_size(size)
+    } else {
+        String::new()
     };
     let record = json!({
         "events": { "time": time, "size": size, "path": path, "type": name },

@@ -90,7 +90,8 @@ impl Comparison {
     /// Fails if a listing fails, or if removals are requested while the source is degraded.
     pub fn run(self, reporter: Arc<Reporter>) -> BoxFuture<'static, Result<(), Error>> {
         Box::pin(async move {
-            let (source, target) = (&self.source, &self.target);
+            let source = &self.source;
+            let target = &self.target;
             let request = ApiRequest::new(Method::GET, &target.name, "").query("versioning", "");
             let response = match target.client.send(&request).await {
                 Err(error) if error.code() == "NoSuchBucket" => {
@@ -115,11 +116,12 @@ impl Comparison {
                     "`{name}` has offline or healing drives: repair it before you use --remove"
                 )));
             }
-            reporter.count(|it| it.phase = Phase::Verify);
+            reporter.count(|progress| progress.phase = Phase::Verify);
             let mut copier = Copier::new(reporter, kind);
             copier.overrides_changes = true;
             copier.writes_replicas |= self.arn.is_some();
-            let (before, started) = (self.before.unwrap_or_else(now), Instant::now());
+            let before = self.before.unwrap_or_else(now);
+            let started = Instant::now();
             let listing = MergedListing::start(
                 (&source.client, &source.name),
                 Some((&target.client, &target.name)),
@@ -134,11 +136,12 @@ impl Comparison {
                 rules: Mutex::default(),
             };
             let next = |mut listing: MergedListing| async {
-                Ok(listing.next().await?.map(|it| (it, listing)))
+                Ok(listing.next().await?.map(|entry| (entry, listing)))
             };
             stream::try_unfold(listing, next)
-                .try_for_each_concurrent(WORKERS, |it| async move {
-                    run.compare_key(&it.key, &it.source, &it.target).await
+                .try_for_each_concurrent(WORKERS, |entry| async move {
+                    run.compare_key(&entry.key, &entry.source, &entry.target)
+                        .await
                 })
                 .await
         })
@@ -152,7 +155,7 @@ impl Run {
 
     fn diff(&self, source: &[ListedVersion], target: &[ListedVersion]) -> Vec<Delta> {
         let is_selected =
-            |it: &ListedVersion| (self.task.since..self.before).contains(&it.modified);
+            |version: &ListedVersion| (self.task.since..self.before).contains(&version.modified);
         let mut deltas = self.copier.diff(source, target, self.task.compares_data);
         deltas.retain(|delta| match delta {
             Delta::Missing { version, .. } => is_selected(version),
@@ -178,12 +181,12 @@ impl Run {
         let Comparison { source, target, .. } = &self.task;
         self.copier
             .reporter
-            .count(|it| it.listed += versions.len() as u64);
+            .count(|progress| progress.listed += versions.len() as u64);
         let mut deltas = self.diff(versions, copies);
         if !self.is_restore()
             && deltas
                 .iter()
-                .any(|it| !matches!(it, Delta::Unconfirmed(..)))
+                .any(|delta| !matches!(delta, Delta::Unconfirmed(..)))
         {
             // The two listings were read at different times.
             sleep_until(self.started + SETTLE_TIME).await;
@@ -234,7 +237,7 @@ impl Run {
                     kind,
                     &source.name,
                     key,
-                    version.map(|it| &*it.id),
+                    version.map(|version| &*version.id),
                     message,
                 );
             }
@@ -245,11 +248,14 @@ impl Run {
     /// Counts and drops the missing versions that the source's rules do not send.
     async fn drop_skipped(&self, key: &str, deltas: &mut Vec<Delta>) -> Result<(), Error> {
         const ROUTE: &str = "replication/diff";
-        let lacks_any = deltas.iter().any(|it| matches!(it, Delta::Missing { .. }));
+        let lacks_any = deltas
+            .iter()
+            .any(|delta| matches!(delta, Delta::Missing { .. }));
         let Some(arn) = self.task.arn.as_ref().filter(|_| lacks_any) else {
             return Ok(());
         };
-        let (source, count) = (&self.task.source, deltas.len());
+        let source = &self.task.source;
+        let count = deltas.len();
         let _guard = self.rules.lock().await;
         let request = AdminRequest::new(&source.client, Method::POST, ROUTE)
             .query("bucket", &source.name)
@@ -272,7 +278,7 @@ impl Run {
             if entry
                 .targets
                 .values()
-                .any(|it| !matches!(&*it.reason, "" | "replica"))
+                .any(|target| !matches!(&*target.reason, "" | "replica"))
             {
                 deltas.retain(|delta| match delta {
                     Delta::Missing { version, .. } => version.id != entry.version_id,
@@ -282,7 +288,7 @@ impl Run {
         }
         self.copier
             .reporter
-            .count(|it| it.versions_skipped += (count - deltas.len()) as u64);
+            .count(|progress| progress.versions_skipped += (count - deltas.len()) as u64);
         Ok(())
     }
 
@@ -299,20 +305,22 @@ impl Run {
             )));
         }
         let is_outdated =
-            |it: &ListedVersion| it.id == NULL_VERSION && it.modified < version.modified;
+            |copy: &ListedVersion| copy.id == NULL_VERSION && copy.modified < version.modified;
         match (self.task.remedy, stale) {
             (Remedy::Report, None) => return Ok(differs("is missing on the target")),
             (Remedy::PreviewRestore, None) => {
                 return Ok(Some((FindingKind::Warning, "would be restored".to_owned())));
             }
             (_, None) | (Remedy::RepairAndRemove, _)
-                if stale.is_none_or(|it| it.modified < self.before) => {}
+                if stale.is_none_or(|stale| stale.modified < self.before) => {}
             (Remedy::Repair, Some(stale)) if is_outdated(stale) => {}
             _ => return Ok(differs("has another time, size or ETag on the target")),
         }
         pair.replace(stale, version, rank).await?;
-        if stale.is_some_and(|it| !is_outdated(it)) {
-            self.copier.reporter.count(|it| it.versions_removed += 1);
+        if stale.is_some_and(|stale| !is_outdated(stale)) {
+            self.copier
+                .reporter
+                .count(|progress| progress.versions_removed += 1);
             return Ok(Some((
                 FindingKind::Removal,
                 "was replaced by the source's earlier version".to_owned(),
@@ -355,7 +363,9 @@ impl Run {
                 found.changeable
             )));
         }
-        self.copier.reporter.count(|it| it.versions_updated += 1);
+        self.copier
+            .reporter
+            .count(|progress| progress.versions_updated += 1);
         Ok(Some((
             FindingKind::Repair,
             format!("got the source's {}", found.changeable),
@@ -383,7 +393,9 @@ impl Run {
             return Ok(differs("exists only on the target"));
         }
         pair.delete(copy).await?;
-        self.copier.reporter.count(|it| it.versions_removed += 1);
+        self.copier
+            .reporter
+            .count(|progress| progress.versions_removed += 1);
         Ok(Some((
             FindingKind::Removal,
             "the source does not have it".to_owned(),
@@ -398,7 +410,7 @@ fn is_held(version: &ListedVersion) -> bool {
     version
         .attributes
         .as_ref()
-        .is_some_and(|it| it.lock.legal_hold == Some(true))
+        .is_some_and(|attributes| attributes.lock.legal_hold == Some(true))
 }
 
 fn differs(message: impl Into<String>) -> Option<(FindingKind, String)> {

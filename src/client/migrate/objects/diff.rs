@@ -39,9 +39,12 @@ pub(super) fn diff(
     target: &[ListedVersion],
     confirms_all: bool,
 ) -> Vec<Delta> {
-    let mut unmatched: HashMap<&str, usize> = target.iter().map(|it| &*it.id).zip(0..).collect();
-    let (mut deltas, mut positions) = (Vec::new(), Vec::new());
-    let (mut previous, mut rank) = (None, 0);
+    let mut unmatched: HashMap<&str, usize> =
+        target.iter().map(|copy| &*copy.id).zip(0..).collect();
+    let mut deltas = Vec::new();
+    let mut positions = Vec::new();
+    let mut previous = None;
+    let mut rank = 0;
     for version in source.iter().rev() {
         let is_tie = previous.replace(version.modified) == Some(version.modified);
         rank = if is_tie { rank + 1 } else { 0 };
@@ -75,7 +78,7 @@ pub(super) fn diff(
     let extra = target
         .iter()
         .rev()
-        .filter(|it| unmatched.contains_key(&*it.id));
+        .filter(|copy| unmatched.contains_key(&*copy.id));
     deltas.extend(extra.cloned().map(Delta::Extra));
     deltas
 }
@@ -129,9 +132,11 @@ pub(super) fn fixed_differences(
 /// Returns whether `lock` protects a version less than `other` does.
 pub(super) fn is_weaker(lock: ObjectLock, other: ObjectLock) -> bool {
     (other.legal_hold == Some(true) && lock.legal_hold != Some(true))
-        || other
-            .retention
-            .is_some_and(|other| !lock.retention.is_some_and(|it| it.extends(other)))
+        || other.retention.is_some_and(|other| {
+            !lock
+                .retention
+                .is_some_and(|retention| retention.extends(other))
+        })
 }
 
 fn names_of<const N: usize>(checks: [(&'static str, bool); N]) -> Vec<&'static str> {
@@ -205,7 +210,8 @@ mod tests {
 
     #[test]
     fn finds_other_order_time_and_attributes() {
-        let (a, b) = (version("a", 1), version("b", 1));
+        let a = version("a", 1);
+        let b = version("b", 1);
         let both = [a.clone(), b.clone()];
         assert_eq!(diff(&both, &both, false), []);
         assert_eq!(diff(&both, &both, true).len(), 2);

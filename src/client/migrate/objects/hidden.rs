@@ -123,7 +123,7 @@ pub(super) async fn is_on_drives(
 ) -> Result<bool, Error> {
     let directory = key
         .strip_suffix('/')
-        .map_or(key.to_owned(), |it| format!("{it}__XLDIR__"));
+        .map_or(key.to_owned(), |name| format!("{name}__XLDIR__"));
     match inspect(
         client,
         bucket,
@@ -149,7 +149,7 @@ pub(crate) async fn format_times(client: &S3Client) -> Result<Vec<String>, Error
         let file = archive
             .by_index_raw(index)
             .ok()
-            .filter(|it| it.name().ends_with("/format.json"))?;
+            .filter(|file| file.name().ends_with("/format.json"))?;
         Some(format!("{:08x} {}", file.crc32(), file.last_modified()?))
     };
     Ok(indices.filter_map(describe).collect())
@@ -195,7 +195,7 @@ fn keys_of(paths: &[&str], bucket: &str) -> Option<BTreeSet<String>> {
             let key = roots.iter().find_map(|root| directory.strip_prefix(root))?;
             Some(
                 key.strip_suffix("__XLDIR__")
-                    .map_or(key.to_owned(), |it| format!("{it}/")),
+                    .map_or(key.to_owned(), |name| format!("{name}/")),
             )
         })
         .collect()

@@ -31,7 +31,9 @@ pub(super) async fn list_key(
 ) -> Result<Versions, Error> {
     let lister = VersionLister::new(Arc::clone(client), bucket, key).with_metadata();
     let versions = lister.with_page_len(KEY_PAGE_LEN).next_key().await?;
-    Ok(versions.filter(|it| it[0].key == key).unwrap_or_default())
+    Ok(versions
+        .filter(|versions| versions[0].key == key)
+        .unwrap_or_default())
 }
 
 pub(super) struct MergedListing {

@@ -23,24 +23,31 @@ const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the space that the versions of a key take in a batch.
 pub(super) fn batch_share(versions: &[ListedVersion]) -> u64 {
-    versions.iter().map(|it| it.size + VERSION_OVERHEAD).sum()
+    versions
+        .iter()
+        .map(|version| version.size + VERSION_OVERHEAD)
+        .sum()
 }
 
 /// Returns whether the listing shows a retention or legal hold that prevents a key's deletion.
 pub(super) fn is_locked(versions: &[ListedVersion]) -> bool {
     let mut locks = versions
         .iter()
-        .filter_map(|it| it.attributes.as_ref())
-        .map(|it| it.lock);
+        .filter_map(|version| version.attributes.as_ref())
+        .map(|attributes| attributes.lock);
     locks.any(|lock| {
-        lock.legal_hold == Some(true) || lock.retention.is_some_and(|it| it.until > now())
+        lock.legal_hold == Some(true)
+            || lock
+                .retention
+                .is_some_and(|retention| retention.until > now())
     })
 }
 
 impl Context {
     /// Waits until the target is healthy and has room, and returns the size of the next batch.
     pub(super) async fn next_batch_len(&self) -> Result<u64, Error> {
-        let (started, name) = (Instant::now(), self.target.name());
+        let started = Instant::now();
+        let name = self.target.name();
         loop {
             let info = SiteInfo::fetch(&self.target).await?;
             if info.is_degraded() || info.id() != self.target_id {
@@ -64,10 +71,12 @@ impl Context {
                 "the drives of `{name}` are full. Free some space, and repeat the command"
             )));
         }
-        self.reporter.count(|it| it.waiting_for_space += 1);
+        self.reporter
+            .count(|progress| progress.waiting_for_space += 1);
         // Each retry of an upload sends its data again.
         sleep(SPACE_POLL_INTERVAL.max(started.elapsed() / 10)).await;
-        self.reporter.count(|it| it.waiting_for_space -= 1);
+        self.reporter
+            .count(|progress| progress.waiting_for_space -= 1);
         Ok(())
     }
 }
@@ -93,9 +102,9 @@ impl Bucket {
                 if !self.release_version(pair, version).await? {
                     break;
                 }
-                self.context.reporter.count(|it| {
-                    it.versions_freed += 1;
-                    it.bytes_freed += version.size;
+                self.context.reporter.count(|progress| {
+                    progress.versions_freed += 1;
+                    progress.bytes_freed += version.size;
                 });
             }
             Ok(())
@@ -140,7 +149,7 @@ impl Bucket {
         if version.id == NULL_VERSION
             && let Some(current) = pair.source.head(Some(NULL_VERSION)).await?
             && (current.header("etag").trim_matches('"') != version.etag
-                || current.last_modified().map(|it| it.as_secs())
+                || current.last_modified().map(|time| time.as_secs())
                     != Some(version.modified.as_secs()))
         {
             return Ok(false);

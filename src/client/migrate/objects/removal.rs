@@ -58,7 +58,9 @@ impl Bucket {
     ) -> Result<bool, Error> {
         if phase == Phase::Copy && self.may_remove(&copy.key).await? {
             pair.remove(copy).await?;
-            self.context.reporter.count(|it| it.versions_removed += 1);
+            self.context
+                .reporter
+                .count(|progress| progress.versions_removed += 1);
             self.report(
                 FindingKind::Removal,
                 subject(copy),
@@ -99,7 +101,8 @@ impl Bucket {
 
     /// Returns whether MinIO's drives have a key that it neither lists nor returns.
     async fn is_damaged(&self, key: &str) -> Result<bool, Error> {
-        let (context, source) = (&self.context, &self.context.source);
+        let context = &self.context;
+        let source = &self.context.source;
         if context.source_kind != ServerKind::Minio || context.options.confirms_removals() {
             return Ok(false);
         }
@@ -172,9 +175,10 @@ impl Bucket {
             phase == Phase::Scan && tally.own_versions <= OWN_VERSIONS_NAMED_MAX
         };
         if is_named && own_data == OwnData::Refuse {
-            let message = match version.is_imported {
-                true => "was migrated, but no record covers it. It may be the only copy",
-                false => "was written to the target by another client",
+            let message = if version.is_imported {
+                "was migrated, but no record covers it. It may be the only copy"
+            } else {
+                "was written to the target by another client"
             };
             self.report(FindingKind::Difference, subject(version), message);
         }

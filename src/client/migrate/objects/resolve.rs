@@ -130,8 +130,10 @@ impl Bucket {
             return Ok(());
         }
         // The source has gone back to an earlier null version, so it has lost the one that was copied.
-        if let Some(lost) = stale.filter(|it| {
-            it.id == NULL_VERSION && it.modified > version.modified && it.etag != version.etag
+        if let Some(lost) = stale.filter(|stale| {
+            stale.id == NULL_VERSION
+                && stale.modified > version.modified
+                && stale.etag != version.etag
         }) && phase != Phase::Verify
             && !self.remove_outdated(phase, pair, lost).await?
         {
@@ -166,13 +168,13 @@ impl Bucket {
                 let encryption = version
                     .attributes
                     .as_ref()
-                    .and_then(|it| it.encryption.as_ref());
+                    .and_then(|attributes| attributes.encryption.as_ref());
                 if let Some(VersionEncryption::Kms(key)) = encryption {
                     tally.master_keys.insert(key.clone());
                 }
-                reporter.count(|it| {
-                    it.versions_total += 1;
-                    it.bytes_total += version.size;
+                reporter.count(|progress| {
+                    progress.versions_total += 1;
+                    progress.bytes_total += version.size;
                 });
             }
             Phase::Copy => {
@@ -204,17 +206,20 @@ impl Bucket {
         pair: KeyPair<'_>,
         copy: &ListedVersion,
     ) -> Result<(), Error> {
-        let (found, options) = (
-            pair.compare_attributes(&copy.id).await?,
-            &self.context.options,
-        );
-        let (fixed, changed) = (&found.fixed, &found.changeable);
+        let found = pair.compare_attributes(&copy.id).await?;
+        let options = &self.context.options;
+        let fixed = &found.fixed;
+        let changed = &found.changeable;
         if !fixed.is_empty() && !options.accepts_differences {
             let message = format!("differs in {fixed}. To accept that, add --accept-differences");
             self.report_obstacle(phase, subject(copy), message);
         }
         let overrides = options.own_data == OwnData::Overwrite;
-        let count = || self.context.reporter.count(|it| it.versions_updated += 1);
+        let count = || {
+            self.context
+                .reporter
+                .count(|progress| progress.versions_updated += 1)
+        };
         match phase {
             _ if changed.is_empty() => {}
             Phase::Scan => {
@@ -230,9 +235,10 @@ impl Bucket {
                 let message = format!(
                     "differs in {changed}. A change on the target is only undone by --overwrite"
                 );
-                let kind = match is_weaker(found.target.lock, found.source.lock) {
-                    true => FindingKind::Difference,
-                    false => self.kind_of_conflict(),
+                let kind = if is_weaker(found.target.lock, found.source.lock) {
+                    FindingKind::Difference
+                } else {
+                    self.kind_of_conflict()
                 };
                 self.report(kind, subject(copy), message);
             }

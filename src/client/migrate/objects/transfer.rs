@@ -69,7 +69,10 @@ impl Copier {
         if self.accepts_differences || self.target_kind == ServerKind::Minio {
             for version in source.to_mut() {
                 self.drop_rejected_etag(&mut version.etag);
-                version.attributes.iter_mut().for_each(|it| self.relax(it));
+                version
+                    .attributes
+                    .iter_mut()
+                    .for_each(|attributes| self.relax(attributes));
             }
         }
         diff(&source, target, confirms_all)
@@ -86,9 +89,9 @@ impl Copier {
     /// Removes the attributes that a copy may lack. Sarsen encrypts every object by default.
     fn relax(&self, attributes: &mut VersionAttributes) {
         self.drop_rejected_tags(attributes);
-        attributes
-            .encryption
-            .take_if(|it| *it == VersionEncryption::S3 && self.target_kind == ServerKind::Minio);
+        attributes.encryption.take_if(|encryption| {
+            *encryption == VersionEncryption::S3 && self.target_kind == ServerKind::Minio
+        });
     }
 
     fn drop_rejected_tags(&self, attributes: &mut VersionAttributes) {
@@ -147,13 +150,13 @@ impl KeyPair<'_> {
         rank: u64,
     ) -> Result<(), Error> {
         // A later `null` version replaces an earlier one by itself, but on MinIO only with other data.
-        let is_replaced = |it: &ListedVersion| {
-            it.id == NULL_VERSION
-                && it.modified < listed.modified
+        let is_replaced = |stale: &ListedVersion| {
+            stale.id == NULL_VERSION
+                && stale.modified < listed.modified
                 && (self.copier.target_kind == ServerKind::Sarsen
-                    || !listed.is_delete_marker && it.etag != listed.etag)
+                    || !listed.is_delete_marker && stale.etag != listed.etag)
         };
-        if let Some(stale) = stale.filter(|it| !is_replaced(it)) {
+        if let Some(stale) = stale.filter(|stale| !is_replaced(stale)) {
             self.remove(stale).await?;
         }
         let mut retries = 0;
@@ -164,7 +167,9 @@ impl KeyPair<'_> {
             sleep(RESTORE_BACKOFF.delay_after(retries)).await;
             retries += 1;
         }
-        self.copier.reporter.count(|it| it.versions_copied += 1);
+        self.copier
+            .reporter
+            .count(|progress| progress.versions_copied += 1);
         Ok(())
     }
 
@@ -204,8 +209,8 @@ impl KeyPair<'_> {
             (version, Some(body))
         };
         // If a `null` version was replaced since the listing, the next pass corrects this time.
-        (version.modified_nanos, version.is_replica) =
-            (identity.modified_nanos, identity.is_replica);
+        version.modified_nanos = identity.modified_nanos;
+        version.is_replica = identity.is_replica;
         match self.upload(&version, body).await {
             Err(Error::ChecksumMismatch(_)) => {}
             result => return result,
@@ -249,20 +254,21 @@ impl KeyPair<'_> {
                     Some(chunks) => chunks,
                     None => self.source.download_range(version, range).await?,
                 };
-                let count = move |len| reporter.count(|it| it.bytes_copied += len);
+                let count = move |len| reporter.count(|progress| progress.bytes_copied += len);
                 Ok(chunks
                     .inspect_ok(move |chunk| count(chunk.len() as u64))
                     .boxed())
             };
             read.boxed()
         };
-        let (copier, mut copy) = (self.copier, version.clone());
+        let copier = self.copier;
+        let mut copy = version.clone();
         copier.drop_rejected_etag(&mut copy.etag);
         copier.drop_rejected_tags(&mut copy.attributes);
         if copier.target_kind == ServerKind::Minio {
             // Every upload to Sarsen gets this checksum, which older releases of MinIO reject.
             copy.checksum
-                .take_if(|it| it.checksum.algorithm() == ChecksumAlgorithm::DEFAULT);
+                .take_if(|stored| stored.checksum.algorithm() == ChecksumAlgorithm::DEFAULT);
             if copy.attributes.encryption == Some(VersionEncryption::S3)
                 && !self.target_encrypts().await?
             {
@@ -341,7 +347,8 @@ impl KeyPair<'_> {
     /// The target keeps the later of two changes. Counting the version's age at a millionth of its
     /// length makes each pass later than the last, but earlier than any client of the target.
     fn change_time(self, copy: &ListedVersion) -> u64 {
-        let (modified, now) = (copy.modified.as_millis(), now().as_millis());
+        let modified = copy.modified.as_millis();
+        let now = now().as_millis();
         let age = (now + CLOCK_SKEW_MAX_MS).saturating_sub(modified);
         let backdated = modified.saturating_mul(NANOS_PER_MILLI).saturating_add(age);
         if self.copier.overrides_changes {

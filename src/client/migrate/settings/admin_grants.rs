@@ -18,15 +18,17 @@ fn policy_document<'a>(policy: &Setting, site: &'a Snapshot) -> Option<&'a str> 
 /// Returns whether a policy allows anything but S3 and STS actions.
 fn allows_administration(document: &str) -> bool {
     fn one_or_many(value: &Value) -> impl Iterator<Item = &Value> {
-        array_items(value).chain(Some(value).filter(|it| !it.is_array()))
+        array_items(value).chain(Some(value).filter(|value| !value.is_array()))
     }
     let policy: Value = serde_json::from_str(document).unwrap_or_default();
-    let allowing = one_or_many(&policy["Statement"]).filter(|it| it["Effect"] != "Deny");
+    let allowing =
+        one_or_many(&policy["Statement"]).filter(|statement| statement["Effect"] != "Deny");
     // A statement with `NotAction` yields `null` here.
-    let mut actions = allowing.flat_map(|it| one_or_many(&it["Action"]));
-    actions.any(|it| {
-        !it.as_str()
-            .is_some_and(|it| it.starts_with("s3:") || it.starts_with("sts:"))
+    let mut actions = allowing.flat_map(|statement| one_or_many(&statement["Action"]));
+    actions.any(|action| {
+        !action
+            .as_str()
+            .is_some_and(|name| name.starts_with("s3:") || name.starts_with("sts:"))
     })
 }
 
@@ -50,7 +52,7 @@ pub(super) fn is_admin_grant(
         target
             .0
             .get(&mapping)
-            .is_some_and(|it| references(&mapping, it).iter().any(is_sensitive))
+            .is_some_and(|entry| references(&mapping, entry).iter().any(is_sensitive))
     };
     match kind {
         IdentityKind::Policy => is_sensitive(setting),
@@ -81,8 +83,8 @@ pub(super) fn restricts(setting: &Setting, entry: &Entry, source: &Snapshot) -> 
     let mut documents = references
         .iter()
         .chain([setting])
-        .filter_map(|it| policy_document(it, source));
-    documents.any(|it| it.contains("\"Deny\""))
+        .filter_map(|setting| policy_document(setting, source));
+    documents.any(|document| document.contains("\"Deny\""))
 }
 
 #[cfg(test)]
@@ -131,7 +133,7 @@ mod tests {
             (entry(AccessKey, "r", r#"{"parent":""}"#), true),
             (entry(Group, "admins", r#"{"members":["ann"]}"#), true),
         ];
-        let source = Snapshot(cases.iter().map(|(it, _)| it.clone()).collect());
+        let source = Snapshot(cases.iter().map(|(entry, _)| entry.clone()).collect());
         let target = Snapshot(
             [entry(
                 GroupMapping,

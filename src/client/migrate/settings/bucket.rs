@@ -103,13 +103,13 @@ impl BucketSetting {
             _ => client
                 .send(&self.request(Method::GET, bucket))
                 .await
-                .map(|it| it.body),
+                .map(|response| response.body),
         };
         let text = match body {
             Err(error) if matches!(error.status(), Some(404 | 501)) => return Ok(String::new()),
             body => String::from_utf8(body?.into())
                 .ok()
-                .filter(|it| !it.is_empty()),
+                .filter(|text| !text.is_empty()),
         };
         text.ok_or_else(|| Error::InvalidResponse(format!("{}/{bucket}", client.name())))
     }
@@ -160,12 +160,14 @@ impl BucketSetting {
             Self::Quota => {
                 let quota: BucketQuota = serde_json::from_slice(body).unwrap_or_default();
                 let quota = BucketQuota::from_limits(quota.size_limit(), quota.object_limit());
-                return Ok(quota.map(|it| Entry::new(json!(it).to_string())));
+                return Ok(quota.map(|quota| Entry::new(json!(quota).to_string())));
             }
             Self::Notification => return parse_notification(body, arns),
             Self::Lifecycle => s3_types::lifecycle_configuration(&s3_types::parse_lifecycle(body)?),
             // MinIO returns an empty configuration once the rules are removed.
-            Self::Replication if !body.windows(6).any(|it| it == b"<Rule>") => return Ok(None),
+            Self::Replication if !body.windows(6).any(|window| window == b"<Rule>") => {
+                return Ok(None);
+            }
             Self::Replication => {
                 let obstacle = "servers do not reveal the credentials of their replication \
                                 targets. Add the rules again with `replicate add`";
@@ -226,8 +228,9 @@ pub(super) async fn apply(
         let carried_over = |kind| {
             let setting = Setting::Bucket(bucket.clone(), kind);
             let source = settings.source.0.get(&setting);
-            let is_equal = |it: &Entry| {
-                it.obstacle.is_none() && it.canonical.as_deref() == settings.target.value(&setting)
+            let is_equal = |entry: &Entry| {
+                entry.obstacle.is_none()
+                    && entry.canonical.as_deref() == settings.target.value(&setting)
             };
             applied.contains(&setting) || source.is_none_or(is_equal)
         };
@@ -370,23 +373,23 @@ pub(super) async fn report_due_versions(
         .totals
         .iter()
         .filter(|(action, _)| expires(action))
-        .map(|(_, it)| it.count)
+        .map(|(_, total)| total.count)
         .sum();
-    for it in report
+    for example in report
         .examples
         .iter()
-        .filter(|it| expires(&it.action))
+        .filter(|example| expires(&example.action))
         .take(DUE_VERSIONS_NAMED_MAX)
     {
         let message = format_args!(
             "is one of {count} versions that the lifecycle rules would expire (rule `{}`)",
-            it.rule
+            example.rule
         );
         context.reporter.report_version(
             FindingKind::Warning,
             bucket,
-            &it.key,
-            it.version_id.as_deref(),
+            &example.key,
+            example.version_id.as_deref(),
             message,
         );
     }
@@ -419,7 +422,8 @@ fn parse_notification(body: &[u8], arns: &[String]) -> Result<Option<Entry>, S3E
     let without_region = |arn: &str| arn.splitn(5, ':').last().unwrap_or_default().to_owned();
     let root = Element::parse(body, NOTIFICATION_ROOT, usize::MAX)?;
     let mut document = Document::new(NOTIFICATION_ROOT);
-    let (mut rules, mut obstacles) = (BTreeSet::new(), BTreeSet::new());
+    let mut rules = BTreeSet::new();
+    let mut obstacles = BTreeSet::new();
     for rule in &root.children {
         let queue = child_text(rule, "Queue");
         let Some(arn) = arns
@@ -435,12 +439,13 @@ fn parse_notification(body: &[u8], arns: &[String]) -> Result<Option<Entry>, S3E
         let events = events
             .map(Element::trimmed_text)
             .collect::<Result<Vec<_>, _>>()?;
-        let (events, unsupported): (BTreeSet<_>, BTreeSet<_>) =
-            events.into_iter().partition(|it| is_supported_event(it));
+        let (events, unsupported): (BTreeSet<_>, BTreeSet<_>) = events
+            .into_iter()
+            .partition(|event| is_supported_event(event));
         obstacles.extend(
             unsupported
                 .iter()
-                .map(|it| format!("the event {it} is not supported")),
+                .map(|event| format!("the event {event} is not supported")),
         );
         if events.is_empty() {
             continue;
@@ -448,26 +453,26 @@ fn parse_notification(body: &[u8], arns: &[String]) -> Result<Option<Entry>, S3E
         let filter = rule
             .child("Filter")?
             .into_iter()
-            .flat_map(|it| &it.children);
+            .flat_map(|filter| &filter.children);
         let filter: BTreeMap<_, _> = (filter.flat_map(|key| &key.children))
-            .map(|it| {
+            .map(|rule| {
                 (
-                    child_text(it, "Name").to_ascii_lowercase(),
-                    child_text(it, "Value"),
+                    child_text(rule, "Name").to_ascii_lowercase(),
+                    child_text(rule, "Value"),
                 )
             })
             .filter(|(_, value)| !value.is_empty())
             .collect();
-        document.element("QueueConfiguration", |d| {
-            d.optional(
+        document.element("QueueConfiguration", |xml| {
+            xml.optional(
                 "Id",
                 Some(child_text(rule, "Id")).filter(|id| !id.is_empty()),
             );
-            d.text("Queue", arn);
-            events.iter().for_each(|event| d.text("Event", event));
+            xml.text("Queue", arn);
+            events.iter().for_each(|event| xml.text("Event", event));
             if !filter.is_empty() {
-                d.element("Filter", |d| {
-                    d.element("S3Key", |d| write_filter(d, &filter))
+                xml.element("Filter", |xml| {
+                    xml.element("S3Key", |xml| write_filter(xml, &filter))
                 });
             }
         });
@@ -490,9 +495,9 @@ fn is_supported_event(pattern: &str) -> bool {
 
 fn write_filter(document: &mut Document, filter: &BTreeMap<String, &str>) {
     for (name, value) in filter {
-        document.element("FilterRule", |d| {
-            d.text("Name", name);
-            d.text("Value", value);
+        document.element("FilterRule", |xml| {
+            xml.text("Name", name);
+            xml.text("Value", value);
         });
     }
 }
@@ -506,7 +511,7 @@ mod tests {
         let parse = |rules: &[&str]| {
             let rules = rules
                 .iter()
-                .map(|it| format!("<QueueConfiguration>{it}</QueueConfiguration>"));
+                .map(|rule| format!("<QueueConfiguration>{rule}</QueueConfiguration>"));
             let body = format!(
                 "<{NOTIFICATION_ROOT}>{}</{NOTIFICATION_ROOT}>",
                 String::from_iter(rules)
@@ -523,7 +528,8 @@ mod tests {
         let sarsen = "<Id>7</Id><Queue>arn:minio:sqs:eu:one:webhook</Queue><Event>s3:ObjectCreated:*</Event>\
                       <Event>s3:ObjectRemoved:*</Event>";
         let unknown = "<Queue>arn:minio:sqs::two:kafka</Queue><Event>s3:ObjectCreated:*</Event>";
-        let (source, target) = (parse(&[unknown, minio]).unwrap(), parse(&[sarsen]).unwrap());
+        let source = parse(&[unknown, minio]).unwrap();
+        let target = parse(&[sarsen]).unwrap();
         assert!(source.canonical.is_some() && source.canonical == target.canonical);
         assert!(source.obstacle.unwrap().contains("two:kafka"));
         assert!(source.document.contains("sqs:eu:one") && !source.document.contains("kafka"));

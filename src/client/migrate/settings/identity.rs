@@ -91,7 +91,8 @@ fn parse_archive(archive: &[u8], caller: &str) -> ZipResult<BTreeMap<Setting, En
         };
         Ok(entries.unwrap_or_default())
     };
-    let (users, policies) = (file(IdentityKind::User)?, file(IdentityKind::Policy)?);
+    let users = file(IdentityKind::User)?;
+    let policies = file(IdentityKind::Policy)?;
     let mut entries = BTreeMap::new();
     let mut add = |kind, name: &str, entry: Option<Entry>| {
         entries.extend(entry.map(|entry| (Setting::Identity(kind, normalize(name)), entry)));
@@ -226,14 +227,15 @@ fn policy_entry(name: &str, mut policy: Value) -> Option<Entry> {
 fn placeholder_entry(policy: &str, error: &str) -> Entry {
     let deny = |action: &str| json!({ "Effect": "Deny", "Action": [action] });
     let mut deny_s3 = deny("s3:*");
-    let (mut statements, resource, effect) = match policy.contains("\"Deny\"") {
-        true => (
+    let (mut statements, resource, effect) = if policy.contains("\"Deny\"") {
+        (
             vec![deny("admin:*"), deny("kms:*")],
             "*",
             "denies everything",
-        ),
+        )
+    } else {
         // No bucket can have this name.
-        false => (Vec::new(), "migration_placeholder", "grants nothing"),
+        (Vec::new(), "migration_placeholder", "grants nothing")
     };
     deny_s3["Resource"] = json!([format!("arn:aws:s3:::{resource}")]);
     statements.push(deny_s3);
@@ -259,7 +261,8 @@ fn mapping_entry(mapping: &Value, policies: &Entries) -> Option<Entry> {
 /// Returns `None` for an expired key. `caller` is the access key that made the export.
 fn access_key_entry(key: &Value, users: &Entries, caller: &str) -> Option<Entry> {
     // The Unix epoch stands for no expiry.
-    let expiration = parse_iso8601(str_field(key, "expiration")).filter(|it| it.as_millis() > 0);
+    let expiration =
+        parse_iso8601(str_field(key, "expiration")).filter(|time| time.as_millis() > 0);
     if let Some(expiration) = expiration {
         let lifetime = expiration.as_millis().checked_sub(now().as_millis())?;
         if !SERVICE_ACCOUNT_LIFETIME_MS.contains(&lifetime) {

@@ -114,7 +114,8 @@ async fn stored_too_new_record_fails_every_open_without_writes() {
         let config = config(&[2, 3]);
         let opened = Mirror::open(config.drives.clone(), StateCipher::new(&config.secret));
         let mirror = Arc::new(tokio::sync::Mutex::new(opened.await.unwrap().0));
-        let (name, content) = (name.to_owned(), Some(content));
+        let name = name.to_owned();
+        let content = Some(content);
         let changes = [RecordChange { name, content }];
         mirror::write(&mirror, &changes).await.unwrap();
         let before = stored_records(&config).await;
@@ -135,10 +136,8 @@ async fn stored_too_new_record_fails_every_open_without_writes() {
 async fn assert_stops(receive: impl AsyncFnOnce(&ClusterState, u64)) {
     let config = config(&[]);
     let node = start(&config).await;
-    let (before, applied) = (
-        stored_records(&config).await,
-        *node.watch_applied().borrow(),
-    );
+    let before = stored_records(&config).await;
+    let applied = *node.watch_applied().borrow();
     assert_eq!(node.wait_too_new().now_or_never(), None);
     receive(&node, applied + 1).await;
     let expected = TooNew::check(TOO_NEW, SUPPORTED_LEVEL).err();
@@ -160,7 +159,8 @@ async fn received_too_new_entry_or_snapshot_stops_node_without_writes() {
         .await;
     }
     assert_stops(async |node, _| {
-        let (mut machine, received) = (node.machine.clone(), too_new_snapshot().into_snapshot());
+        let mut machine = node.machine.clone();
+        let received = too_new_snapshot().into_snapshot();
         let installed = machine.install_snapshot(&received.meta, received.snapshot);
         installed.await.unwrap_err();
     })

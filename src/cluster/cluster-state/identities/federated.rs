@@ -85,7 +85,8 @@ mod tests {
     #[test]
     fn revoked_sessions_stay_revoked() {
         let mut revocations = FederatedRevocations::default();
-        let (ann, bob) = ("openid=ann", "openid=bob");
+        let ann = "openid=ann";
+        let bob = "openid=bob";
         revocations.revoke_sessions(Some(ann), 1);
         assert_eq!(
             (

@@ -172,10 +172,8 @@ mod tests {
 
     #[test]
     fn revocations_are_bounded_in_size() {
-        let (mut identities, kind) = (
-            Identities::default(),
-            "k".repeat(REVOCATION_BYTES_MAX as usize / 10),
-        );
+        let mut identities = Identities::default();
+        let kind = "k".repeat(REVOCATION_BYTES_MAX as usize / 10);
         for epoch in 1..20 {
             let name = epoch.to_string();
             identities
@@ -193,10 +191,8 @@ mod tests {
         let since = |identities: &Identities| {
             [None, Some("a"), Some("b")].map(|kind| identities.sessions_since(&ann, kind).unwrap())
         };
-        let (mut identities, target) = (
-            Identities::default(),
-            RevocationTarget::Federated("ann".to_owned()),
-        );
+        let mut identities = Identities::default();
+        let target = RevocationTarget::Federated("ann".to_owned());
         assert_eq!(
             identities.revoke_kind(&RevocationTarget::User("ann".to_owned()), "a", 1),
             Err(CommandError::NoSuchUser)

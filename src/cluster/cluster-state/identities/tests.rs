@@ -63,7 +63,8 @@ fn local_or_ldap_name() -> impl Strategy<Value = String> {
 }
 
 fn sync_ldap_user(name: &str, groups: BTreeSet<String>) -> IdentityChange {
-    let (name, login) = (name.to_owned(), "a".to_owned());
+    let name = name.to_owned();
+    let login = "a".to_owned();
     IdentityChange::SetLdapUser {
         name,
         login,
@@ -73,9 +74,12 @@ fn sync_ldap_user(name: &str, groups: BTreeSet<String>) -> IdentityChange {
 
 fn change() -> impl Strategy<Value = IdentityChange> {
     let names = || btree_set(name(), 0..3);
-    let target = (any::<bool>(), local_or_ldap_name()).prop_map(|(group, name)| match group {
-        true => PolicyTarget::Group(name),
-        false => PolicyTarget::User(name),
+    let target = (any::<bool>(), local_or_ldap_name()).prop_map(|(group, name)| {
+        if group {
+            PolicyTarget::Group(name)
+        } else {
+            PolicyTarget::User(name)
+        }
     });
     let mode = prop::sample::select(vec![
         AssignMode::Replace,
@@ -172,7 +176,8 @@ fn user_inherits_policies_of_enabled_groups() {
 #[test]
 fn ldap_user_inherits_policies_of_ldap_groups() {
     let mut identities = Identities::default();
-    let (ann, staff) = ("uid=ann,o=a", "cn=staff,o=a");
+    let ann = "uid=ann,o=a";
+    let staff = "cn=staff,o=a";
     let both = BTreeSet::from([staff.to_owned(), "cn=others,o=a".to_owned()]);
     let assign_to_group = |mode| assign(PolicyTarget::Group(staff.to_owned()), mode, &["readonly"]);
     identities
@@ -209,10 +214,8 @@ fn ldap_user_inherits_policies_of_ldap_groups() {
 fn service_account_checks_revision_and_is_removed_with_owner() {
     let mut identities = Identities::default();
     let mut apply = |epoch, change: &IdentityChange| identities.apply(change, epoch, 1);
-    let (eve_key, root_key) = (
-        set_key("key", Some("eve"), None),
-        set_key("other", None, None),
-    );
+    let eve_key = set_key("key", Some("eve"), None);
+    let root_key = set_key("other", None, None);
     assert_eq!(apply(1, &eve_key), Err(CommandError::NoSuchUser));
     apply(2, &set_user("eve")).unwrap();
     apply(3, &eve_key).unwrap();

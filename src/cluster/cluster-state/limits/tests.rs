@@ -33,7 +33,9 @@ impl Cluster {
     /// Applies a command, and returns the limit that refused it.
     fn apply(&mut self, principal: Principal, command: Command) -> Result<(), Limit> {
         self.index += 1;
-        let (before, limits, command) = (self.state.clone(), self.limits, Box::new(command));
+        let before = self.state.clone();
+        let limits = self.limits;
+        let command = Box::new(command);
         let command = Command::Limited {
             principal,
             limits,
@@ -75,7 +77,8 @@ fn credential(name: &str) -> Credential {
 }
 
 fn add_user(name: &str) -> Command {
-    let (credential, enabled) = (credential(name), true);
+    let credential = credential(name);
+    let enabled = true;
     identity(IdentityChange::SetUser {
         credential,
         enabled,
@@ -106,7 +109,8 @@ fn add_key(number: u64, owner: &str, policy: &str) -> Command {
 }
 
 fn add_bucket(name: impl ToString) -> Command {
-    let (name, created_ms) = (name.to_string(), 1);
+    let name = name.to_string();
+    let created_ms = 1;
     Command::CreateBucket {
         name,
         id: 1,
@@ -121,12 +125,14 @@ fn bucket_policy(name: &str, policy: Option<String>) -> Command {
 }
 
 fn add_policy(name: &str, text: &str) -> Command {
-    let (name, text) = (name.to_owned(), PolicyText::new(text));
+    let name = name.to_owned();
+    let text = PolicyText::new(text);
     identity(IdentityChange::SetPolicy { name, text })
 }
 
 fn assign(user: &str, mode: AssignMode, policy: &str) -> Command {
-    let (target, policies) = (PolicyTarget::User(user.to_owned()), names(policy));
+    let target = PolicyTarget::User(user.to_owned());
+    let policies = names(policy);
     identity(IdentityChange::AssignPolicies {
         target,
         mode,
@@ -135,7 +141,8 @@ fn assign(user: &str, mode: AssignMode, policy: &str) -> Command {
 }
 
 fn join(user: &str) -> Command {
-    let (group, users) = ("staff".to_owned(), names(user));
+    let group = "staff".to_owned();
+    let users = names(user);
     identity(IdentityChange::AddGroupMembers { group, users })
 }
 
@@ -338,8 +345,10 @@ fn over_every_limit() -> Cluster {
 #[test]
 fn tenants_can_remove_disable_and_revoke_when_every_limit_is_exceeded() {
     let cluster = over_every_limit();
-    let (group, name) = (|| "staff".to_owned(), || "eve".to_owned());
-    let (enabled, id) = (false, cluster.state.buckets["abc"].id().as_u64());
+    let group = || "staff".to_owned();
+    let name = || "eve".to_owned();
+    let enabled = false;
+    let id = cluster.state.buckets["abc"].id().as_u64();
     let account = cluster
         .state
         .identities
@@ -348,13 +357,13 @@ fn tenants_can_remove_disable_and_revoke_when_every_limit_is_exceeded() {
         .next()
         .unwrap()
         .clone();
-    let (bucket, owner, kind) = (
-        || "abc".to_owned(),
-        RevocationTarget::User(name()),
-        "k".to_owned(),
-    );
-    let (mut disabled, mut expiring) = (account.clone(), account.clone());
-    (disabled.enabled, expiring.expires_ms) = (false, Some(u64::MAX));
+    let bucket = || "abc".to_owned();
+    let owner = RevocationTarget::User(name());
+    let kind = "k".to_owned();
+    let mut disabled = account.clone();
+    let mut expiring = account.clone();
+    disabled.enabled = false;
+    expiring.expires_ms = Some(u64::MAX);
     let by_anyone = [
         set_key(disabled, Some(account.revision)),
         set_key(expiring, Some(account.revision)),
@@ -416,10 +425,8 @@ fn revocations_by_several_users_do_not_widen_those_of_another() {
     let users = ["u1", "u2", "u3", "u4", "u5", "u6", "u7", "u8", "ann"];
     let mut cluster = Cluster::new(Limits::default(), &users);
     let revoke = |user: &str, number: usize| {
-        let (owner, kind) = (
-            RevocationTarget::User(user.to_owned()),
-            format!("{number:\"<128}"),
-        );
+        let owner = RevocationTarget::User(user.to_owned());
+        let kind = format!("{number:\"<128}");
         identity(IdentityChange::RevokeSessionsOfKind { owner, kind })
     };
     let ann = Owner::User("ann".to_owned());
@@ -480,10 +487,8 @@ fn a_change_does_not_take_time_linear_in_the_size_of_the_state() {
         identity(IdentityChange::RemoveGroup { name: name() }),
     ];
     let [small, large] = [100, 5000].map(|count| {
-        let (base, mut fastest) = (
-            cluster_with_entities(count),
-            commands.each_ref().map(|_| Duration::MAX),
-        );
+        let base = cluster_with_entities(count);
+        let mut fastest = commands.each_ref().map(|_| Duration::MAX);
         for _ in 0..30 {
             let mut cluster = base.clone();
             for (command, fastest) in commands.iter().zip(&mut fastest) {

@@ -39,7 +39,8 @@ pub(crate) fn into_batches<T>(
     items: impl IntoIterator<Item = T>,
     len: impl Fn(&T) -> usize,
 ) -> Vec<Vec<T>> {
-    let (mut batches, mut batch_len) = (Vec::<Vec<T>>::new(), 0);
+    let mut batches = Vec::<Vec<T>>::new();
+    let mut batch_len = 0;
     for item in items {
         let item_len = len(&item) + RECORD_OVERHEAD;
         batch_len += item_len;
@@ -81,9 +82,12 @@ pub(super) async fn update_drive(
     let mut by_sequence: BTreeMap<u64, Vec<MetaWrite>> = BTreeMap::new();
     let lineage_key = record_key(LINEAGE_RECORD);
     for (key, record @ (sequence, content)) in newest {
-        let is_current = |copy: (u64, Vec<u8>)| match replaces {
-            true => copy == *record,
-            false => copy.0 >= *sequence,
+        let is_current = |copy: (u64, Vec<u8>)| {
+            if replaces {
+                copy == *record
+            } else {
+                copy.0 >= *sequence
+            }
         };
         let copy = copies.get(key).and_then(|copy| cipher.decrypt(key, copy));
         if !copy.is_some_and(is_current) {
@@ -147,11 +151,9 @@ impl Mirror {
 /// a complete copy. The caller must prevent concurrent snapshot writes.
 pub(crate) async fn repair_drives(mirror: &Mutex<Mirror>) -> Vec<DriveId> {
     let guard = mirror.lock().await;
-    let (drives, cipher, chunks) = (
-        guard.drives.clone(),
-        guard.cipher.clone(),
-        guard.chunks.clone(),
-    );
+    let drives = guard.drives.clone();
+    let cipher = guard.cipher.clone();
+    let chunks = guard.chunks.clone();
     // The log stays writable while the chunks are verified.
     drop(guard);
     let mut has_chunks = BTreeSet::new();

@@ -122,7 +122,8 @@ impl ChunkSet {
         chunk: &[u8],
         cipher: &StateCipher,
     ) -> Result<Vec<MetaWrite>, drive::Error> {
-        let (id, count) = (self.id, self.content.len().div_ceil(CHUNK_LEN));
+        let id = self.id;
+        let count = self.content.len().div_ceil(CHUNK_LEN);
         let set = MetaWrite {
             key: format!("{SET_PREFIX}{id:016x}/{count:08x}").into(),
             value: Some(Bytes::new()),
@@ -155,7 +156,7 @@ impl ChunkSet {
         cipher: &StateCipher,
         is_closed: &AtomicBool,
     ) -> Result<(Vec<u8>, Outcomes), Error> {
-        let ids: Vec<DriveId> = drives.iter().map(|it| it.identity().drive).collect();
+        let ids: Vec<DriveId> = drives.iter().map(|drive| drive.identity().drive).collect();
         let mut outcomes: Outcomes = ids.iter().map(|id| (*id, Ok(()))).collect();
         let mut hashes = Vec::new();
         for (index, chunk) in self.content.chunks(CHUNK_LEN).enumerate() {
@@ -199,7 +200,7 @@ fn check_quorum(drives: &[Arc<dyn Drive>], outcomes: &Outcomes) -> Result<(), Er
             );
         }
     }
-    let has_quorum = surplus.values().sum::<i32>() > 0 && surplus.values().all(|it| *it >= 0);
+    let has_quorum = surplus.values().sum::<i32>() > 0 && surplus.values().all(|count| *count >= 0);
     has_quorum.then_some(()).ok_or(Error::Snapshot(cause))
 }
 
@@ -264,7 +265,8 @@ pub(crate) async fn write_snapshot(
     is_closed: &AtomicBool,
 ) -> Result<(), Error> {
     let change = |content| {
-        let (name, content) = (SNAPSHOT.to_owned(), Some(content));
+        let name = SNAPSHOT.to_owned();
+        let content = Some(content);
         [RecordChange { name, content }]
     };
     let mut guard = mirror.lock().await;
@@ -274,13 +276,19 @@ pub(crate) async fn write_snapshot(
         if guard.chunks.take().is_some() {
             let drives = guard.drives.clone();
             drop(guard);
-            join_all(drives.iter().map(|it| remove_sets(it.as_ref(), |_| true))).await;
+            join_all(
+                drives
+                    .iter()
+                    .map(|drive| remove_sets(drive.as_ref(), |_| true)),
+            )
+            .await;
         }
         return Ok(());
     }
     guard.refresh_pools().await?;
     guard.exclude_full_pools().await?;
-    let (drives, cipher) = (guard.drives.clone(), guard.cipher.clone());
+    let drives = guard.drives.clone();
+    let cipher = guard.cipher.clone();
     drop(guard);
 
     let id = getrandom::u64().map_err(|_| Error::Randomness)?;
@@ -296,7 +304,12 @@ pub(crate) async fn write_snapshot(
         Ok(staged) => staged,
         Err(error) => {
             let is_new = |set| set == id;
-            join_all(drives.iter().map(|it| remove_sets(it.as_ref(), is_new))).await;
+            join_all(
+                drives
+                    .iter()
+                    .map(|drive| remove_sets(drive.as_ref(), is_new)),
+            )
+            .await;
             return Err(error);
         }
     };

@@ -99,9 +99,10 @@ impl History {
 
     fn covers(&self, other: &Self) -> bool {
         let is_covered = |(group, count): (&u16, &u64)| self.count(*group) >= *count;
-        match self.generation == other.generation {
-            true => other.changes.iter().all(is_covered),
-            false => self.generation > other.generation,
+        if self.generation == other.generation {
+            other.changes.iter().all(is_covered)
+        } else {
+            self.generation > other.generation
         }
     }
 
@@ -224,9 +225,10 @@ impl Exclusions {
     /// group has returned that completes the majority for writes.
     pub(super) fn quorum(&self, counted: usize) -> usize {
         let grouping = self.grouping;
-        match working_groups(grouping, &self.drives).is_empty() {
-            true => counted / 2 + 1,
-            false => counted.div_ceil(2),
+        if working_groups(grouping, &self.drives).is_empty() {
+            counted / 2 + 1
+        } else {
+            counted.div_ceil(2)
         }
     }
 
@@ -251,8 +253,10 @@ impl Exclusions {
             history,
             ..Self::default()
         };
-        let has_diverged =
-            !histories.is_empty() && !histories.iter().any(|it| it.covers(&this.history));
+        let has_diverged = !histories.is_empty()
+            && !histories
+                .iter()
+                .any(|history| history.covers(&this.history));
         let working = working_groups(grouping, drives);
         let mut current = groups_of(grouping, drives);
         current.retain(|group| !this.history.excludes(*group));
@@ -385,14 +389,15 @@ impl Mirror {
         let grouping = self.exclusions.grouping;
         let excluded = self.exclusions.drives.iter().cloned();
         let (drives, rest): (Drives, Drives) =
-            excluded.partition(|it| grouping.group_of(it) == group);
+            excluded.partition(|drive| grouping.group_of(drive) == group);
         let is_full = self.exclusions.needs_space
             && groups_where(grouping, &drives, accepts_chunks).is_empty();
         let history_key = record_key(HISTORY_RECORD);
         let prefix = if is_full { &history_key[..] } else { PREFIX };
         let scans = scan_within(&drives, prefix, Duration::ZERO).await;
         let has_diverged = |scan: &Vec<RawRecord>| {
-            History::read(scan, &self.cipher).is_some_and(|it| !self.exclusions.history.covers(&it))
+            History::read(scan, &self.cipher)
+                .is_some_and(|history| !self.exclusions.history.covers(&history))
         };
         if scans.iter().flatten().any(has_diverged) {
             tracing::error!(
@@ -429,11 +434,13 @@ impl Mirror {
     /// not use its copy. The next attempt to readmit the group repeats a failed write.
     async fn mark_outdated(&self, drive: &Arc<dyn Drive>, scan: &[RawRecord]) {
         let grouping = self.exclusions.grouping;
-        let (key, group) = (record_key(HISTORY_RECORD), grouping.group_of(drive));
+        let key = record_key(HISTORY_RECORD);
+        let group = grouping.group_of(drive);
         let Some((sequence, content)) = self.newest.get(&key) else {
             return;
         };
-        let excludes = |history: Option<History>| history.is_some_and(|it| it.excludes(group));
+        let excludes =
+            |history: Option<History>| history.is_some_and(|history| history.excludes(group));
         if excludes(serde_json::from_slice(content).ok())
             && !excludes(History::read(scan, &self.cipher))
             && let Ok(write) = encrypted_write(&self.cipher, key, *sequence, content)
@@ -468,10 +475,8 @@ mod tests {
     impl Node {
         async fn new() -> Self {
             let drive = |drive_index| {
-                let (pool, identity) = (
-                    u16::from(drive_index > 1),
-                    MemoryDrive::at(0, drive_index).identity(),
-                );
+                let pool = u16::from(drive_index > 1);
+                let identity = MemoryDrive::at(0, drive_index).identity();
                 MemoryDrive::new(Identity { pool, ..identity }, 0)
             };
             let cipher = StateCipher::new(&ClusterSecret::generate().unwrap());
@@ -482,9 +487,10 @@ mod tests {
 
         fn attach(&self, pools: &[u16]) {
             for drive in &self.0 {
-                match pools.contains(&drive.identity().pool) {
-                    true => drive.clear_fault(Fault::Offline),
-                    false => drive.inject_fault(Fault::Offline),
+                if pools.contains(&drive.identity().pool) {
+                    drive.clear_fault(Fault::Offline);
+                } else {
+                    drive.inject_fault(Fault::Offline);
                 }
             }
         }
@@ -498,7 +504,8 @@ mod tests {
     }
 
     async fn write(mirror: &mut Mirror, content: &str) {
-        let (name, content) = ("vote".to_owned(), Some(content.into()));
+        let name = "vote".to_owned();
+        let content = Some(content.into());
         mirror
             .write(&[RecordChange { name, content }])
             .await

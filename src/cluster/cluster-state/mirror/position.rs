@@ -52,7 +52,8 @@ impl PositionRecorder {
         if self.written.is_closed() {
             return true;
         }
-        let (written, mut recorded) = (*self.written.borrow(), self.recorded.subscribe());
+        let written = *self.written.borrow();
+        let mut recorded = self.recorded.subscribe();
         let result = recorded.wait_for(|(sequence, _)| *sequence >= written);
         let Ok(Ok(result)) = timeout(STORE_TIMEOUT, result).await else {
             tracing::warn!("timed out recording the Raft position in the state directory");
@@ -67,7 +68,8 @@ impl PositionRecorder {
         store: Arc<dyn PositionStore>,
         applied: watch::Receiver<u64>,
     ) -> impl Future<Output = ()> + use<> {
-        let (mut written, recorded) = (self.written.subscribe(), self.recorded.clone());
+        let mut written = self.written.subscribe();
+        let recorded = self.recorded.clone();
         async move {
             while written.changed().await.is_ok() {
                 let sequence = *written.borrow_and_update();

@@ -84,7 +84,8 @@ impl StateMachine {
 
     /// Whether the log has room for a tenant's command. It always has unless snapshots fail.
     pub(crate) fn admits_tenant_command(&self, command: &Command) -> bool {
-        let (command, schedule) = (command.innermost(), *self.schedule.borrow());
+        let command = command.innermost();
+        let schedule = *self.schedule.borrow();
         let start = schedule.log_len_at_failure.unwrap_or(usize::MAX);
         let backlog = schedule.log_len.saturating_sub(start);
         backlog < TENANT_BACKLOG_LEN
@@ -102,7 +103,9 @@ impl StateMachine {
     pub(crate) async fn compact(self, raft: Raft, entries_min: u64) {
         let mut schedule = self.schedule.subscribe();
         loop {
-            let due = schedule.wait_for(|it| it.is_due(entries_min)).await;
+            let due = schedule
+                .wait_for(|schedule| schedule.is_due(entries_min))
+                .await;
             let Ok(retry) = due.map(|schedule| schedule.retry) else {
                 return;
             };
@@ -118,7 +121,8 @@ impl StateMachine {
 
     /// Stores a snapshot of the applied state. Entries can be appended and applied meanwhile.
     pub(super) async fn take_snapshot(&self) -> Result<EncodedSnapshot, Error> {
-        self.schedule.send_modify(|it| it.is_building = true);
+        self.schedule
+            .send_modify(|schedule| schedule.is_building = true);
         let (image, start) = {
             let image = self.image.read();
             (image.clone(), *self.schedule.borrow())
@@ -166,7 +170,10 @@ impl StateMachine {
         // A newer snapshot from the leader may have been installed while this one was built. It
         // must stay, because the log before it is purged.
         let last = stored.meta.last_log_id;
-        if self.snapshot().is_some_and(|it| it.meta.last_log_id > last) {
+        if self
+            .snapshot()
+            .is_some_and(|snapshot| snapshot.meta.last_log_id > last)
+        {
             return Ok(());
         }
         write_snapshot(&self.mirror, stored.record.clone(), &self.is_closed).await?;
@@ -174,7 +181,8 @@ impl StateMachine {
         self.snapshot_end.send_replace(Some(last.next_index()));
         self.schedule.send_modify(|schedule| {
             schedule.stats.bytes = json_len(&stored.image);
-            (schedule.retry, schedule.log_len_at_failure) = (None, None);
+            schedule.retry = None;
+            schedule.log_len_at_failure = None;
         });
         Ok(())
     }
@@ -219,7 +227,8 @@ impl StateMachine {
             );
             let replaced = std::mem::replace(&mut *current, image);
             self.view.update_from_local(&current);
-            self.schedule.send_modify(|it| it.record_snapshot(*it));
+            self.schedule
+                .send_modify(|schedule| schedule.record_snapshot(*schedule));
             replaced
         };
         offload(replaced_len, move || {

@@ -133,8 +133,13 @@ impl CrashChecked<StateMachine> {
     async fn check_durable(&self) {
         let (mirror, records) = self.1.crash_and_reopen().await;
         let started = StateMachine::new(mirror, &records).unwrap();
-        let [on_disk, in_memory] =
-            [&started, &self.0].map(|it| it.stored.read().as_ref().map(|it| it.record.clone()));
+        let [on_disk, in_memory] = [&started, &self.0].map(|storage| {
+            storage
+                .stored
+                .read()
+                .as_ref()
+                .map(|stored| stored.record.clone())
+        });
         assert_eq!(on_disk, in_memory);
     }
 }

@@ -55,7 +55,8 @@ async fn only_one_concurrent_bucket_creation_succeeds() {
     for round in 0..10 {
         let name = format!("bucket-{round}");
         let proposals = (1..=5).map(|node| {
-            let (handle, name) = (cluster.node(node), name.clone());
+            let handle = cluster.node(node);
+            let name = name.clone();
             async move { handle.propose(create(&name)).await }
         });
         let responses = join_all(proposals).await;
@@ -147,7 +148,8 @@ async fn node_serves_without_drives_and_refills_replacements() {
         sleep(TIMEOUT).await;
         let leader = cluster.leader().await;
         let node = if leads { leader } else { leader % 3 + 1 };
-        let (memory_drives, handle) = (cluster.memory_drives(node), cluster.node(node));
+        let memory_drives = cluster.memory_drives(node);
+        let handle = cluster.node(node);
         memory_drives
             .iter()
             .for_each(|memory_drive| memory_drive.inject_fault(Fault::Offline));
@@ -174,7 +176,8 @@ async fn staleness_grows_while_node_is_isolated() {
     let cluster = Cluster::bootstrap(3).await;
     let leader = cluster.leader().await;
     let others = cluster.nodes_except(&[leader]);
-    let (isolated, second) = (cluster.node(others[0]), Duration::from_secs(1));
+    let isolated = cluster.node(others[0]);
+    let second = Duration::from_secs(1);
     cluster.isolate(others[0]);
     let result = cluster.node(leader).propose(create("missed")).await;
     result.unwrap();
@@ -306,10 +309,8 @@ async fn single_node_expands_to_three() {
 async fn wiped_node_catches_up_before_voting() {
     let cluster = Cluster::bootstrap(3).await;
     let leader = cluster.leader().await;
-    let (wiped, behind) = (
-        cluster.nodes_except(&[leader])[0],
-        cluster.nodes_except(&[leader])[1],
-    );
+    let wiped = cluster.nodes_except(&[leader])[0];
+    let behind = cluster.nodes_except(&[leader])[1];
     cluster.crash(behind).await;
     cluster.node(wiped).propose(create("kept")).await.unwrap();
     cluster.crash(wiped).await;
@@ -334,10 +335,8 @@ async fn wiped_node_catches_up_before_voting() {
 async fn wiped_node_does_not_follow_deposed_leader() {
     let cluster = Cluster::bootstrap(3).await;
     let old = cluster.leader().await;
-    let (wiped, other) = (
-        cluster.nodes_except(&[old])[0],
-        cluster.nodes_except(&[old])[1],
-    );
+    let wiped = cluster.nodes_except(&[old])[0];
+    let other = cluster.nodes_except(&[old])[1];
     cluster.isolate(old);
     cluster.node(other).propose(create("kept")).await.unwrap();
     cluster.crash(wiped).await;

@@ -47,7 +47,8 @@ fn create(name: &str) -> Command {
 
 #[tokio::test]
 async fn committed_changes_survive_power_loss() {
-    let (drives, secret) = (new_drives(4), ClusterSecret::generate().unwrap());
+    let drives = new_drives(4);
+    let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     for number in 0..20 {
         handle
@@ -82,7 +83,8 @@ async fn committed_changes_survive_power_loss() {
 
 #[tokio::test]
 async fn oversized_command_is_rejected_before_append() {
-    let (drives, secret) = (new_drives(3), ClusterSecret::generate().unwrap());
+    let drives = new_drives(3);
+    let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     let long = handle.propose(create(&"x".repeat(4 << 20))).await;
     assert!(matches!(
@@ -94,7 +96,8 @@ async fn oversized_command_is_rejected_before_append() {
 
 #[tokio::test]
 async fn state_survives_log_compaction() {
-    let (drives, secret) = (new_drives(3), ClusterSecret::generate().unwrap());
+    let drives = new_drives(3);
+    let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     for number in 0..1_200 {
         handle
@@ -110,7 +113,8 @@ async fn state_survives_log_compaction() {
 
 #[tokio::test]
 async fn minority_of_drives_can_be_lost_and_is_repaired() {
-    let (drives, secret) = (new_drives(4), ClusterSecret::generate().unwrap());
+    let drives = new_drives(4);
+    let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     handle.propose(create("one")).await.unwrap();
     drives[3].inject_fault(Fault::Offline);
@@ -129,7 +133,8 @@ async fn minority_of_drives_can_be_lost_and_is_repaired() {
 
 #[tokio::test]
 async fn hung_drive_does_not_block_changes() {
-    let (drives, secret) = (new_drives(4), ClusterSecret::generate().unwrap());
+    let drives = new_drives(4);
+    let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     drives[1].inject_fault(Fault::Stall);
     for name in ["one", "two"] {
@@ -147,13 +152,15 @@ async fn hung_drive_does_not_block_changes() {
 /// A brief drive outage must not stop Raft, and waiting for drives must not block shutdown.
 #[tokio::test]
 async fn change_waits_for_offline_drives() {
-    let (drives, secret) = (new_drives(4), ClusterSecret::generate().unwrap());
+    let drives = new_drives(4);
+    let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     let offline = |offline: bool| {
         for drive in &drives[..3] {
-            match offline {
-                true => drive.inject_fault(Fault::Offline),
-                false => drive.clear_fault(Fault::Offline),
+            if offline {
+                drive.inject_fault(Fault::Offline);
+            } else {
+                drive.clear_fault(Fault::Offline);
             }
         }
     };
@@ -179,7 +186,8 @@ async fn change_waits_for_offline_drives() {
 
 #[tokio::test]
 async fn open_fails_without_drive_majority_or_with_wrong_secret() {
-    let (drives, secret) = (new_drives(4), ClusterSecret::generate().unwrap());
+    let drives = new_drives(4);
+    let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     handle.propose(create("one")).await.unwrap();
     handle.close().await;
@@ -205,7 +213,8 @@ async fn open_fails_without_drive_majority_or_with_wrong_secret() {
 /// Two replaced drives and a stale one are a majority, but lack an acknowledged change.
 #[tokio::test]
 async fn rebuilding_drives_do_not_count_toward_read_quorum() {
-    let (drives, secret) = (new_drives(4), ClusterSecret::generate().unwrap());
+    let drives = new_drives(4);
+    let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     drives[3].inject_fault(Fault::Offline);
     handle.propose(create("bucket")).await.unwrap();
@@ -233,7 +242,8 @@ fn as_dyn_drives(drives: &[Arc<MemoryDrive>]) -> Vec<Arc<dyn Drive>> {
 
 #[tokio::test]
 async fn backup_is_restored_over_unreadable_state() {
-    let (drives, secret) = (new_drives(4), ClusterSecret::generate().unwrap());
+    let drives = new_drives(4);
+    let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     let grant = Command::GrantAllSlots {
         node: 1,
@@ -280,7 +290,8 @@ async fn backup_is_restored_over_unreadable_state() {
 
 #[tokio::test]
 async fn restore_keeps_buckets_created_after_backup() {
-    let (drives, secret) = (new_drives(4), ClusterSecret::generate().unwrap());
+    let drives = new_drives(4);
+    let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     handle.propose(create("first")).await.unwrap();
     let file = handle.back_up().await.unwrap();

@@ -229,7 +229,8 @@ async fn idle_node_sends_one_message_per_round_and_three_peers() {
         sleep(Duration::from_millis(1_050)).await;
         *network.sent.lock() = 0;
         sleep(Duration::from_secs(10)).await;
-        let (sent, expected) = (*network.sent.lock(), nodes * per_round * 100);
+        let sent = *network.sent.lock();
+        let expected = nodes * per_round * 100;
         // Partners are random in larger clusters, so a heartbeat is sometimes late.
         assert!(
             sent <= expected * 11 / 10,
@@ -265,7 +266,8 @@ fn process(node: u64, start: u64) -> ChitchatId {
 
 /// Builds a SYN-ACK with a digest and an empty delta.
 fn digest(processes: impl IntoIterator<Item = ChitchatId>, heartbeat: u64) -> Bytes {
-    let (mut entries, mut count) = (Vec::new(), 0_u16);
+    let mut entries = Vec::new();
+    let mut count = 0_u16;
     for process in processes {
         process.serialize(&mut entries);
         entries.extend([heartbeat, 0, 0].into_iter().flat_map(u64::to_le_bytes));
@@ -357,7 +359,8 @@ async fn flood_of_forged_processes_does_not_stop_gossip() {
 async fn invalid_messages_are_rejected_and_counted() {
     let network = Arc::new(Network::default());
     let members = network.start(1, 100, 2).await;
-    let (known_node, unknown_node) = (NodeId::new(2), NodeId::new(3));
+    let known_node = NodeId::new(2);
+    let unknown_node = NodeId::new(3);
     // Magic number, version, kind (ACK) and an empty delta.
     let good = Bytes::from_static(&[0x53, 0xb0, 0, 2, 0]);
     let foreign = b"\x53\xb0\0\0\0\0\x05\0other";

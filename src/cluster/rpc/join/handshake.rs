@@ -60,7 +60,8 @@ pub(super) async fn authenticate_to_host(
         return Err(JoinError::WrongKey);
     }
     let password = encode_password(key);
-    let (mut response, mut expected) = (Vec::new(), Vec::new());
+    let mut response = Vec::new();
+    let mut expected = Vec::new();
     for _ in 0..count {
         let mut offer = [0; STEP1_PACKET_BYTES];
         stream.read_exact(&mut offer).await?;
@@ -168,9 +169,11 @@ mod tests {
     /// A value that followed from the key and from what an impostor knows would confirm guesses.
     #[tokio::test]
     async fn no_value_is_determined_by_the_key_and_the_peers_input() {
-        let (offer, other_offer) = (run_host(&[]).await.1, run_host(&[]).await.1);
+        let offer = run_host(&[]).await.1;
+        let other_offer = run_host(&[]).await.1;
         assert_ne!(offer[17..], other_offer[17..]);
-        let (first, second) = (run_caller(&offer).await.1, run_caller(&offer).await.1);
+        let first = run_caller(&offer).await.1;
+        let second = run_caller(&offer).await.1;
         assert_ne!(first[..32], second[..32]);
         assert_ne!(first[32..], second[32..]);
     }

@@ -62,9 +62,10 @@ pub(super) fn s3_actions(on_objects: bool) -> impl Iterator<Item = &'static str>
     let implemented = Action::ALL.iter();
     let implemented =
         implemented.filter(move |action| action.is_s3() && action.is_on_object() == on_objects);
-    let extra: &[&str] = match on_objects {
-        true => &EXTRA_OBJECT_ACTIONS,
-        false => &EXTRA_BUCKET_ACTIONS,
+    let extra: &[&str] = if on_objects {
+        &EXTRA_OBJECT_ACTIONS
+    } else {
+        &EXTRA_BUCKET_ACTIONS
     };
     implemented
         .map(|action| action.as_str())

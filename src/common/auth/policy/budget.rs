@@ -105,7 +105,8 @@ mod tests {
     #[test]
     fn an_overrun_denies_whatever_the_effect_and_operator() {
         let resources = vec![format!("\"arn:aws:s3:::abc/{}\"", expensive(250)); 20].join(",");
-        let (resource, referer) = (object("abc", &"a".repeat(1024)), "a".repeat(4096));
+        let resource = object("abc", &"a".repeat(1024));
+        let referer = "a".repeat(4096);
         for effect in ["Allow", "Deny"] {
             for fields in [
                 on_referer("StringLike", &expensive(900)),
@@ -114,8 +115,8 @@ mod tests {
                 format!(r#""Resource": [{resources}]"#),
                 format!(r#""NotResource": [{resources}]"#),
             ] {
-                let (policy, context) =
-                    (policy_with(effect, &fields), context_with_budget(&referer));
+                let policy = policy_with(effect, &fields);
+                let context = context_with_budget(&referer);
                 let label = format!("{effect} {fields:.70}");
                 let result = get(&policy, &resource, &context);
                 assert_eq!(result, Some(Effect::Deny), "{label}");
@@ -143,7 +144,8 @@ mod tests {
     fn a_pattern_with_one_star_costs_no_more_than_its_length() {
         let pattern = format!("*{}b", "?".repeat(1900));
         let policy = policy_with("Deny", &on_referer("StringLike", &pattern));
-        let (resource, context) = (object("abc", "k"), context_with_budget(&"a".repeat(4096)));
+        let resource = object("abc", "k");
+        let context = context_with_budget(&"a".repeat(4096));
         for _ in 0..1000 {
             assert_eq!(get(&policy, &resource, &context), Some(Effect::Allow));
         }
@@ -157,18 +159,14 @@ mod tests {
             assert!((19_000..Policy::LEN_MAX).contains(&arns.len()));
             policy_with("Deny", &format!(r#""Resource": [{arns}]"#))
         };
-        let (policy, context) = (
-            denying(|n| format!("abc/*/team-{n:03}/*")),
-            context_with_budget(""),
-        );
+        let policy = denying(|n| format!("abc/*/team-{n:03}/*"));
+        let context = context_with_budget("");
         for key in 0..1000 {
             let resource = object("abc", &format!("{key:0200}"));
             assert_eq!(get(&policy, &resource, &context), Some(Effect::Allow));
         }
-        let (policy, context) = (
-            denying(|n| format!("tenant-{n:07}/*")),
-            context_with_budget(""),
-        );
+        let policy = denying(|n| format!("tenant-{n:07}/*"));
+        let context = context_with_budget("");
         for bucket in 0..100_000 {
             get(
                 &policy,

@@ -199,7 +199,10 @@ impl Condition {
         let values: usize = match &self.predicate {
             Predicate::Text(patterns) => patterns.iter().map(Pattern::memory_size).sum(),
             Predicate::Arn(names) => names.iter().flatten().map(Pattern::memory_size).sum(),
-            Predicate::Bytes(all) => all.iter().map(|one| size_of_val(one) + one.len()).sum(),
+            Predicate::Bytes(all) => all
+                .iter()
+                .map(|bytes| size_of_val(bytes) + bytes.len())
+                .sum(),
             predicate => predicate.value_count() * size_of::<Network>(),
         };
         size_of::<Self>() + self.key.len() + values
@@ -299,7 +302,8 @@ fn parse_number(text: &str) -> Option<f64> {
 
 /// Splits an ARN pattern into its components, ignoring colons inside `${…}` variables.
 fn parse_arn(text: &str, syntax: Syntax) -> Result<[Pattern; ARN_PARTS], String> {
-    let (mut parts, mut in_variable) = (vec![String::new()], false);
+    let mut parts = vec![String::new()];
+    let mut in_variable = false;
     for (offset, next) in text.char_indices() {
         in_variable = (in_variable || text[offset..].starts_with("${")) && next != '}';
         if next == ':' && !in_variable && parts.len() < ARN_PARTS {

@@ -150,10 +150,8 @@ mod tests {
         for (name, value) in elements.as_object().unwrap() {
             statement[name] = value.clone();
         }
-        let (text, bucket) = (
-            json!({"Statement": statement}).to_string(),
-            BucketName::parse("abc").unwrap(),
-        );
+        let text = json!({"Statement": statement}).to_string();
+        let bucket = BucketName::parse("abc").unwrap();
         Policy::validate_for_bucket(&text, &bucket).map_err(|error| error.to_string())?;
         let policy = Policy::parse_for_bucket(&text, &bucket).unwrap();
         let object = Resource::Object(bucket, ObjectKey::parse("k").unwrap());
@@ -175,10 +173,8 @@ mod tests {
             json!({"AWS": "123456789012"}),
             json!({"CanonicalUser": "79a59df9"}),
         ] {
-            let (named, excepted) = (
-                json!({"Principal": account}),
-                json!({"NotPrincipal": account}),
-            );
+            let named = json!({"Principal": account});
+            let excepted = json!({"NotPrincipal": account});
             assert_eq!(effects("Allow", &named), Ok([None, None]));
             assert_eq!(effects("Deny", &named), Ok([DENY, None]));
             assert_eq!(effects("Allow", &excepted), Ok([None, ALLOW]));

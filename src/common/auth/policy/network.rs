@@ -33,15 +33,21 @@ impl Network {
     /// Returns whether the networks together hold more internet addresses than one /8 of IPv4 or
     /// one /32 of IPv6, which AWS considers public. Private networks do not count.
     pub(super) fn are_broad(networks: &[Self]) -> bool {
-        let mut networks: Vec<IpNet> = networks.iter().map(|it| it.to_canonical()).collect();
+        let mut networks: Vec<IpNet> = networks
+            .iter()
+            .map(|network| network.to_canonical())
+            .collect();
         for private in PRIVATE_NETWORKS.into_iter().filter_map(Self::parse) {
             networks.retain(|network| !private.0.contains(network));
         }
-        networks.sort_unstable_by_key(|it| (it.network(), it.prefix_len()));
+        networks.sort_unstable_by_key(|network| (network.network(), network.prefix_len()));
         networks.dedup_by(|later, earlier| earlier.contains(&*later));
         let count_addresses = |bits: u8| {
-            let family = networks.iter().filter(|it| it.max_prefix_len() == bits);
-            let sizes = family.map(|it| 2_u128.saturating_pow((bits - it.prefix_len()).into()));
+            let family = networks
+                .iter()
+                .filter(|network| network.max_prefix_len() == bits);
+            let sizes =
+                family.map(|network| 2_u128.saturating_pow((bits - network.prefix_len()).into()));
             sizes.fold(0, u128::saturating_add)
         };
         count_addresses(32) > 1 << 24 || count_addresses(128) > 1 << 96

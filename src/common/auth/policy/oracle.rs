@@ -85,12 +85,13 @@ fn resource(name: &str) -> Resource {
 
 #[test]
 fn decisions_match_reference_implementation() {
-    let (first_seed, cases) = (
-        env_or("SARSEN_POLICY_FROM", 1),
-        env_or("SARSEN_POLICY_CASES", CASES),
-    );
+    let first_seed = env_or("SARSEN_POLICY_FROM", 1);
+    let cases = env_or("SARSEN_POLICY_CASES", CASES);
     let bucket = BucketName::parse("abc").unwrap();
-    let (mut evaluated, mut allowed, mut rejected, mut seed) = (0, 0, 0, first_seed);
+    let mut evaluated = 0;
+    let mut allowed = 0;
+    let mut rejected = 0;
+    let mut seed = first_seed;
     while evaluated < cases {
         seed += 1;
         let mut rng = Rng::new(seed);
@@ -112,7 +113,8 @@ fn decisions_match_reference_implementation() {
             }
             let mut actions = Action::ALL.iter();
             let action = actions.find(|action| action.as_str() == request.action);
-            let (caller, target) = (identity(request.caller), resource(request.resource));
+            let caller = identity(request.caller);
+            let target = resource(request.resource);
             let decide = |policy_set: &PolicySet| {
                 authorize(
                     &caller,
@@ -171,16 +173,19 @@ fn traced_statements_add_up_to_the_effect_of_their_policy() {
                 values.iter().for_each(|value| context.set(key, *value));
             }
             let mut actions = Action::ALL.iter();
-            let action = *actions.find(|it| it.as_str() == request.action).unwrap();
-            let (caller, target) = (identity(request.caller), resource(request.resource));
+            let action = *actions
+                .find(|action| action.as_str() == request.action)
+                .unwrap();
+            let caller = identity(request.caller);
+            let target = resource(request.resource);
             let traces = policy.trace(&text.to_string(), caller.user(), action, &target, &context);
             let matched = traces
                 .unwrap()
                 .into_iter()
-                .filter(|it| it.mismatch.is_none());
+                .filter(|trace| trace.mismatch.is_none());
             let effect = matched
-                .map(|it| it.effect)
-                .max_by_key(|it| *it == Effect::Deny);
+                .map(|trace| trace.effect)
+                .max_by_key(|effect| *effect == Effect::Deny);
             let access = AccessRequest::new(caller.user(), action, &target, &context);
             assert_eq!(
                 effect,

@@ -62,7 +62,8 @@ impl Pattern {
             Syntax::Wildcards { variables } => (true, variables),
             Syntax::Plain { variables } => (false, variables),
         };
-        let (mut pieces, mut rest) = (Vec::new(), text);
+        let mut pieces = Vec::new();
+        let mut rest = text;
         while let Some(next) = rest.chars().next() {
             if let Some(after) = rest.strip_prefix("${").filter(|_| variables) {
                 let (inside, after) = after
@@ -98,9 +99,10 @@ impl Pattern {
 
     /// Converts `text` to lower case if the pattern is case-insensitive.
     fn fold_case<'a>(&self, text: &'a str) -> Cow<'a, str> {
-        match self.ignore_case {
-            true => text.to_lowercase().into(),
-            false => text.into(),
+        if self.ignore_case {
+            text.to_lowercase().into()
+        } else {
+            text.into()
         }
     }
 
@@ -127,7 +129,9 @@ impl Pattern {
 
     /// Returns whether the pattern has neither wildcards nor variables.
     pub(super) fn is_literal(&self) -> bool {
-        self.pieces.iter().all(|it| matches!(it, Piece::Text(_)))
+        self.pieces
+            .iter()
+            .all(|piece| matches!(piece, Piece::Text(_)))
     }
 
     /// Returns whether all of `text` matches. A variable without exactly one value uses its

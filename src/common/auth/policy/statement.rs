@@ -110,7 +110,8 @@ impl Statement {
             other => return Err(MalformedPolicy(format!("Invalid effect: {other}"))),
         };
         let covers_all_resources = covers_all_resources(&raw);
-        let (mut principal, mut resource) = (raw.principal, raw.resource);
+        let mut principal = raw.principal;
+        let mut resource = raw.resource;
         if policy_kind == PolicyKind::Identity {
             // The principal is implicit in an identity policy, and admin actions need no resource.
             if raw.not_principal.is_none() {
@@ -121,11 +122,14 @@ impl Statement {
             }
         }
         let syntax = Syntax::Wildcards { variables };
-        let parse_actions = |OneOrMany(names): OneOrMany<String>| match names.is_empty() {
-            true => Err("Missing required field Action".to_owned()),
-            false => parse_patterns(&names, |name| {
-                Pattern::parse_ignoring_case(name, WITHOUT_VARIABLES)
-            }),
+        let parse_actions = |OneOrMany(names): OneOrMany<String>| {
+            if names.is_empty() {
+                Err("Missing required field Action".to_owned())
+            } else {
+                parse_patterns(&names, |name| {
+                    Pattern::parse_ignoring_case(name, WITHOUT_VARIABLES)
+                })
+            }
         };
         let parse_resources = |OneOrMany(names): OneOrMany<String>| {
             parse_patterns(&names, |name| Pattern::parse(name, syntax))
@@ -146,8 +150,9 @@ impl Statement {
         statement.check_keys()?;
         // After the check, which stored policies must keep passing.
         if effect == Effect::Allow {
-            let can_grant = |it: &Action| wildcards::can_grant(&actions, policy_kind, *it);
-            let is_named = |it: &Action| it.is_privileged() && wildcards::names(&actions, *it);
+            let can_grant = |action: &Action| wildcards::can_grant(&actions, policy_kind, *action);
+            let is_named =
+                |action: &Action| action.is_privileged() && wildcards::names(&actions, *action);
             statement.actions = statement.actions.iter().filter(can_grant).collect();
             statement.named_actions = statement.actions.iter().filter(is_named).collect();
         }
@@ -215,14 +220,17 @@ impl Statement {
         prefix: &str,
         context: &ConditionValues,
     ) -> bool {
-        let (resources, mut conditions) = (&self.resources, self.conditions.iter());
+        let resources = &self.resources;
+        let mut conditions = self.conditions.iter();
         self.effect == Effect::Allow
             && self.actions.contains(action)
             && self
                 .principals
                 .matches(|principal| *principal == Principal::Anyone)
             && (resources.negated || resources.items.iter().any(|arn| arn.can_start_with(prefix)))
-            && conditions.all(|it| keys::is_per_object(it.key()) || it.evaluate(context))
+            && conditions.all(|condition| {
+                keys::is_per_object(condition.key()) || condition.evaluate(context)
+            })
     }
 
     /// Returns whether principal, resource and conditions match. The caller has checked the action.
@@ -248,7 +256,8 @@ impl Statement {
         policy_kind: PolicyKind,
         request: &AccessRequest<'_>,
     ) -> bool {
-        let (action, context) = (request.action, request.context);
+        let action = request.action;
+        let context = request.context;
         // For an admin, KMS or STS request that the resources cannot describe, fail closed.
         let applies_anyway = self.effect == Effect::Deny || self.covers_all_resources;
         let Some(resource) = request.resource() else {
@@ -340,9 +349,10 @@ fn parse_principals(raw: RawPrincipal, is_denied: bool) -> Result<Vec<Principal>
             });
         }
     }
-    match all.is_empty() {
-        true => Err(invalid()),
-        false => Ok(all),
+    if all.is_empty() {
+        Err(invalid())
+    } else {
+        Ok(all)
     }
 }
 
@@ -357,9 +367,10 @@ fn parse_conditions(
             let values: Vec<String> = values.into_iter().map(|value| value.text).collect();
             let condition = Condition::parse(&operator, &key, &values, variables);
             let condition = condition.map_err(MalformedPolicy)?;
-            all.push(match keys::is_known(condition.key()) {
-                true => condition.for_effect(effect),
-                false => resolve_foreign(condition, &key, effect)?,
+            all.push(if keys::is_known(condition.key()) {
+                condition.for_effect(effect)
+            } else {
+                resolve_foreign(condition, &key, effect)?
             });
         }
     }

@@ -43,7 +43,8 @@ fn accepts_aws_and_minio_spelling_of_id() {
 
 #[test]
 fn download_policy_allows_only_reads() {
-    let (policy, context) = (bucket_policy(DOWNLOAD).unwrap(), ConditionValues::default());
+    let policy = bucket_policy(DOWNLOAD).unwrap();
+    let context = ConditionValues::default();
     let allow = Some(Effect::Allow);
     assert_eq!(
         anonymous_effect(&policy, Action::GetObject, "a/b", &context),
@@ -93,7 +94,8 @@ fn not_elements_match_everything_else() {
         r#"{"Effect": "Allow", "NotPrincipal": {"AWS": "arn:aws:iam::1:user/eve"}, "NotAction": "s3:PutObject",
             "Resource": "arn:aws:s3:::abc/*"}"#,
     );
-    let (policy, context) = (policy.unwrap(), ConditionValues::default());
+    let policy = policy.unwrap();
+    let context = ConditionValues::default();
     assert_eq!(
         anonymous_effect(&policy, Action::GetObject, "a", &context),
         Some(Effect::Allow)
@@ -221,7 +223,8 @@ fn built_in_policies_grant_expected_actions() {
         let request = AccessRequest::new(Some("eve"), action, resource, &context);
         evaluate_all([&policy], &request) == Some(Effect::Allow)
     };
-    let (object, bucket_resource) = (object("a"), Resource::Bucket(bucket()));
+    let object = object("a");
+    let bucket_resource = Resource::Bucket(bucket());
     for (name, read, write, list, manage) in [
         ("readonly", true, false, false, false),
         ("writeonly", false, true, false, false),
@@ -257,7 +260,8 @@ fn built_in_policies_grant_expected_actions() {
 #[test]
 fn object_wildcard_covers_bucket_in_identity_policy() {
     let statement = r#"{"Effect": "Allow", "Action": "s3:*", "Resource": "arn:aws:s3:::ab?/*"}"#;
-    let (policy, context) = (user_policy(statement).unwrap(), ConditionValues::default());
+    let policy = user_policy(statement).unwrap();
+    let context = ConditionValues::default();
     let lists = |name| {
         let resource = Resource::Bucket(BucketName::parse(name).unwrap());
         let request = AccessRequest::new(Some("eve"), Action::ListBucket, &resource, &context);
@@ -330,7 +334,8 @@ fn rejects_invalid_identity_policy_with_reason() {
 
 /// Decides for a user whose only policy has these statements, as loaded from the cluster state.
 fn is_allowed(statements: &str, action: Action, resource: &Resource) -> bool {
-    let (policy, context) = (user_policy(statements).unwrap(), ConditionValues::default());
+    let policy = user_policy(statements).unwrap();
+    let context = ConditionValues::default();
     let request = AccessRequest::new(Some("eve"), action, resource, &context);
     evaluate_all([&policy], &request) == Some(Effect::Allow)
 }

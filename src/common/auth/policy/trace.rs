@@ -114,16 +114,16 @@ impl Policy {
         for statement in self
             .statements
             .iter()
-            .filter(|it| it.effect == Effect::Allow)
+            .filter(|statement| statement.effect == Effect::Allow)
         {
             for pattern in &statement.resources.items {
                 let arn = pattern.expand_prefix(context).unwrap_or_default();
                 prefixes.extend(arn.strip_prefix(&bucket_arn).map(str::to_owned));
             }
             let conditions = statement.conditions.iter();
-            let on_prefix = conditions.filter(|it| it.key() == "s3:prefix");
-            let patterns = on_prefix.flat_map(|it| it.string_patterns());
-            prefixes.extend(patterns.filter_map(|it| it.expand_prefix(context)));
+            let on_prefix = conditions.filter(|condition| condition.key() == "s3:prefix");
+            let patterns = on_prefix.flat_map(|condition| condition.string_patterns());
+            prefixes.extend(patterns.filter_map(|pattern| pattern.expand_prefix(context)));
         }
         prefixes
     }

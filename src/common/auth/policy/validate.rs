@@ -77,9 +77,10 @@ fn check_statement(statement: &Statement, kind: PolicyKind) -> Result<(), String
 /// Otherwise AWS's policy for power users, an Allow with `"NotAction": "iam:*"`, would let its
 /// holders administer users.
 fn check_iam_exclusion(statement: &Statement) -> Result<(), String> {
-    let withheld = match statement.effect == "Deny" {
-        true => list(&statement.action),
-        false => list(&statement.not_action),
+    let withheld = if statement.effect == "Deny" {
+        list(&statement.action)
+    } else {
+        list(&statement.not_action)
     };
     let find = |prefix: &str| {
         let mut names = withheld.iter();

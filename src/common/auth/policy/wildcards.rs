@@ -15,7 +15,10 @@ pub(super) fn names(patterns: &Element<Pattern>, action: Action) -> bool {
         let fixed = pattern
             .expand_prefix(&ConditionValues::default())
             .unwrap_or_default();
-        NAMING_PREFIXES.iter().any(|it| fixed.starts_with(it)) && matches(pattern, action)
+        NAMING_PREFIXES
+            .iter()
+            .any(|prefix| fixed.starts_with(prefix))
+            && matches(pattern, action)
     };
     !patterns.negated && patterns.items.iter().any(is_name)
 }
@@ -115,7 +118,7 @@ mod tests {
             granted,
             expected
                 .iter()
-                .flat_map(|it| it.split_whitespace())
+                .flat_map(|names| names.split_whitespace())
                 .collect()
         );
     }

@@ -176,7 +176,8 @@ fn aws_header_example_verifies_within_clock_skew() {
     );
     let date = ("date", "Tue, 27 Mar 2007 19:36:42 +0000");
     let get = |query: &str, headers: &[(&str, &str)], later: u64| {
-        let (target, now) = (format!("/photos/puppy.jpg{query}"), 1_175_024_202 + later);
+        let target = format!("/photos/puppy.jpg{query}");
+        let now = 1_175_024_202 + later;
         let verified = verify("GET", &target, headers, Some("johnsmith"), secret, now);
         verified.map(|verified| verified.is_version_2())
     };

@@ -141,9 +141,10 @@ fn recode(raw: &str, separator: char, replacement: &str) -> String {
 
 /// Decodes a name or value of a query, `+` being a space. `None` if it is not UTF-8.
 pub fn url_decode(raw: &str) -> Option<String> {
-    let raw: &str = match raw.contains('+') {
-        true => &raw.replace('+', " "),
-        false => raw,
+    let raw: &str = if raw.contains('+') {
+        &raw.replace('+', " ")
+    } else {
+        raw
     };
     Some(percent_decode_str(raw).decode_utf8().ok()?.into_owned())
 }

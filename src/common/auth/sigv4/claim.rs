@@ -62,10 +62,13 @@ impl SignatureClaim {
         let query = PresignParams::parse(view.query)?;
         match (authorization, query.has_credential()) {
             (Some(_), true) => Err(Error::MultipleCredentials),
-            (None, true) if query.is_v2 => match query.is_v4() {
-                true => Err(Error::MultipleCredentials),
-                false => ClaimV2::from_query(view).map(|c| Self::V2(Box::new(c))),
-            },
+            (None, true) if query.is_v2 => {
+                if query.is_v4() {
+                    Err(Error::MultipleCredentials)
+                } else {
+                    ClaimV2::from_query(view).map(|c| Self::V2(Box::new(c)))
+                }
+            }
             (None, true) => parse_presigned(view, &query).map(|c| Self::V4(Box::new(c))),
             (None, false) => Ok(Self::Anonymous),
             (Some(value), false) => {
@@ -117,7 +120,9 @@ fn parse_authorization(view: &RequestView<'_>, text: &str) -> Result<ClaimV4, Er
     if mechanism != ALGORITHM {
         return Err(Error::UnsupportedMechanism);
     }
-    let (mut credential, mut names, mut signature) = (None, None, None);
+    let mut credential = None;
+    let mut names = None;
+    let mut signature = None;
     for field in rest.split(',') {
         let (name, value) = field.trim().split_once('=').ok_or(malformed(
             "expected Credential, SignedHeaders and Signature",
@@ -284,7 +289,9 @@ pub(crate) fn presigned_payload(
 pub(super) fn parse_credential(text: &str) -> Option<(AccessKey, Scope)> {
     let mut fields = text.rsplitn(5, '/');
     let end = fields.next()?;
-    let (service, region, date) = (fields.next()?, fields.next()?, fields.next()?);
+    let service = fields.next()?;
+    let region = fields.next()?;
+    let date = fields.next()?;
     let access_key = AccessKey::parse(fields.next()?)?;
     let is_date = date.len() == 8 && date.bytes().all(|b| b.is_ascii_digit());
     if end != "aws4_request" || !is_date || service.is_empty() {

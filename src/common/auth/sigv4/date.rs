@@ -10,8 +10,12 @@ pub(crate) fn parse(text: &str) -> Option<Timestamp> {
         return None;
     }
     let number = |from: usize, to: usize| text.get(from..to)?.parse().ok();
-    let (year, month, day) = (number(0, 4)?, number(4, 6)?, number(6, 8)?);
-    let (hour, minute, second) = (number(9, 11)?, number(11, 13)?, number(13, 15)?);
+    let year = number(0, 4)?;
+    let month = number(4, 6)?;
+    let day = number(6, 8)?;
+    let hour = number(9, 11)?;
+    let minute = number(11, 13)?;
+    let second = number(13, 15)?;
     Timestamp::from_utc([year, month, day, hour, minute, second])
 }
 

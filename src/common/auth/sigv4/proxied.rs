@@ -63,13 +63,14 @@ fn equivalent_hosts(headers: &HeaderMap) -> Vec<HeaderValue> {
     };
     // The colons of an IPv6 address are within brackets.
     let has_port = |host: &str| host.contains(':') && !host.ends_with(']');
-    let equivalent = |port: &str| match has_port(host) {
-        true => {
+    let equivalent = |port: &str| {
+        if has_port(host) {
             // `bucket.domain:9000:80` names no bucket, so the path would select another one.
             let name = host.strip_suffix(port).filter(|name| !has_port(name))?;
             name.parse().ok()
+        } else {
+            format!("{host}{port}").parse().ok()
         }
-        false => format!("{host}{port}").parse().ok(),
     };
     DEFAULT_PORTS.into_iter().filter_map(equivalent).collect()
 }

@@ -187,7 +187,8 @@ impl ClaimV4 {
     }
 
     fn check_time(&self, now: Timestamp) -> Result<(), Error> {
-        let (now, at) = (now.as_millis(), self.signed_at.as_millis());
+        let now = now.as_millis();
+        let at = self.signed_at.as_millis();
         match self.expires_secs {
             None if now.abs_diff(at) > CLOCK_SKEW_MAX_MS => Err(Error::Skewed),
             None => Ok(()),

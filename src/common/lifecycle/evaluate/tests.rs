@@ -61,9 +61,13 @@ fn due_in(
     versions: &[Version],
     millis: u64,
 ) -> Vec<(ActionKind, usize)> {
-    let (rules, tags) = (Rules::from(vec![rule.clone()]), [tag("k", "v")]);
+    let rules = Rules::from(vec![rule.clone()]);
+    let tags = [tag("k", "v")];
     let actions = rules.due_actions("logs/a", versions, versioning, clock(millis), |_| &tags);
-    actions.iter().map(|it| (it.kind, it.index)).collect()
+    actions
+        .iter()
+        .map(|action| (action.kind, action.index))
+        .collect()
 }
 
 fn due(rule: &Rule, versions: &[Version], millis: u64) -> Vec<(ActionKind, usize)> {
@@ -93,7 +97,8 @@ fn date_expires_objects_of_any_age_but_no_marker() {
 fn versioning_determines_what_expiration_removes() {
     let rule = rule(Expiration::Days(1));
     let due = |versioning, versions: &[Version]| due_in(versioning, &rule, versions, 9 * DAY);
-    let (only_null, older_null) = ([null(object(1))], [object(2), null(object(1))]);
+    let only_null = [null(object(1))];
+    let older_null = [object(2), null(object(1))];
     assert_eq!(due(Versioning::Off, &only_null), [(DeleteObject, 0)]);
     assert_eq!(due(Versioning::Suspended, &only_null), [(DeleteObject, 0)]);
     assert_eq!(due(Versioning::Enabled, &only_null), [(AddDeleteMarker, 0)]);
@@ -109,10 +114,8 @@ fn versioning_determines_what_expiration_removes() {
 
 #[test]
 fn noncurrent_age_starts_at_the_successor() {
-    let (rule, versions) = (
-        noncurrent(Some(2), None),
-        [object(20), object(10), object(1)],
-    );
+    let rule = noncurrent(Some(2), None);
+    let versions = [object(20), object(10), object(1)];
     assert_eq!(due(&rule, &versions, 13 * DAY - 1), []);
     assert_eq!(due(&rule, &versions, 13 * DAY), [(DeleteVersion, 2)]);
     let both = [(DeleteVersion, 2), (DeleteVersion, 1)];
@@ -133,10 +136,8 @@ fn newest_noncurrent_versions_are_kept() {
 
 #[test]
 fn delete_marker_is_removed_only_if_it_hides_nothing() {
-    let (at_once, by_age) = (
-        rule(Expiration::DeleteMarker(true)),
-        rule(Expiration::Days(2)),
-    );
+    let at_once = rule(Expiration::DeleteMarker(true));
+    let by_age = rule(Expiration::Days(2));
     assert_eq!(due(&at_once, &[marker(5)], 0), [(RemoveDeleteMarker, 0)]);
     assert_eq!(due(&by_age, &[marker(5)], 7 * DAY), []);
     assert_eq!(
@@ -163,7 +164,8 @@ fn every_condition_of_a_filter_must_hold() {
         ..rule(Expiration::Days(1))
     };
     let applies = |rule: &Rule| {
-        let (rules, day) = (Rules::from(vec![rule.clone()]), DayLength::default());
+        let rules = Rules::from(vec![rule.clone()]);
+        let day = DayLength::default();
         let expiry = rules.expiry("logs/a", 10, &[tag("k", "v")], object(1).modified, day);
         let is_due = !due(rule, &[object(1)], 9 * DAY).is_empty();
         assert_eq!(expiry.is_some(), is_due, "{rule:?}");
@@ -189,7 +191,8 @@ fn every_condition_of_a_filter_must_hold() {
 fn tags_are_requested_only_for_objects_that_are_otherwise_due() {
     let mut tagged = noncurrent(None, Some(1));
     tagged.filter.tags = vec![tag("k", "v")];
-    let (rules, mut requested) = (Rules::from(vec![tagged]), Vec::new());
+    let rules = Rules::from(vec![tagged]);
+    let mut requested = Vec::new();
     let versions = [object(4), object(3), marker(2), object(1)];
     let actions = rules.due_actions("a", &versions, Versioning::Enabled, clock(0), |index| {
         requested.push(index);
@@ -206,7 +209,8 @@ fn earliest_deadline_wins() {
         ..rule(Expiration::Days(days))
     };
     let rules = Rules::from(vec![with_days("never", u32::MAX), with_days("soon", 2)]);
-    let (start, day) = (object(1).modified, DayLength::default());
+    let start = object(1).modified;
+    let day = DayLength::default();
     for deadline in [
         rules.expiry("a", 0, &[], start, day),
         rules.upload_deadline("a", start, day),

@@ -71,9 +71,10 @@ impl FormFile {
     ///
     /// `MalformedPOSTRequest` if its closing delimiter is missing.
     pub fn finish(&self) -> Result<(), S3Error> {
-        match self.is_complete {
-            true => Ok(()),
-            false => Err(ErrorCode::MalformedPOSTRequest.into()),
+        if self.is_complete {
+            Ok(())
+        } else {
+            Err(ErrorCode::MalformedPOSTRequest.into())
         }
     }
 }

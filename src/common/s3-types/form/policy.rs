@@ -28,7 +28,8 @@ impl Form {
         bucket: &BucketName,
         now: Timestamp,
     ) -> Result<RangeInclusive<u64>, S3Error> {
-        let (mut min_len, mut max_len) = (0, u64::MAX);
+        let mut min_len = 0;
+        let mut max_len = u64::MAX;
         let Some(policy) = self.fields.get("policy") else {
             return Ok(min_len..=max_len);
         };
@@ -49,7 +50,8 @@ impl Form {
             let (name, is_met) =
                 match Condition::parse(&json).ok_or(ErrorCode::InvalidPolicyDocument)? {
                     Condition::LengthRange(from, to) => {
-                        (min_len, max_len) = (min_len.max(from), max_len.min(to));
+                        min_len = min_len.max(from);
+                        max_len = max_len.min(to);
                         continue;
                     }
                     Condition::Equals(name, expected) => (name.clone(), value(&name) == expected),

@@ -13,11 +13,10 @@ fn parse(prefix: &str) -> Result<Option<Form>, ErrorCode> {
 }
 
 fn file(rest: &str, buffered: usize, step: usize) -> Option<String> {
-    let (form, rest) = (parse(FIELDS).unwrap().unwrap(), rest.as_bytes());
-    let (mut file, mut extracted) = (
-        FormFile::new(&form, &rest[..buffered], rest.len() as u64),
-        Vec::new(),
-    );
+    let form = parse(FIELDS).unwrap().unwrap();
+    let rest = rest.as_bytes();
+    let mut file = FormFile::new(&form, &rest[..buffered], rest.len() as u64);
+    let mut extracted = Vec::new();
     for piece in rest.chunks(step) {
         extracted.extend(file.take(Bytes::copy_from_slice(piece)).ok()?);
     }

@@ -248,7 +248,8 @@ fn unimplemented_minio_names(selector: &str) -> [&'static str; 3] {
 
 fn resync(query: &Query, bucket: BucketName) -> Result<Resync, S3Error> {
     const ID_LEN_MAX: usize = 64;
-    let (id, age) = (query.value_or_empty("reset-id"), query.value("older-than"));
+    let id = query.value_or_empty("reset-id");
+    let age = query.value("older-than");
     if id.len() > ID_LEN_MAX {
         let message = "The ID of a resync can have at most 64 bytes.";
         return Err(S3Error::invalid_argument("reset-id", &id, message));

@@ -118,9 +118,10 @@ impl ForeignRequest {
         let keeps_tags = matches!(op, Op::CopyObject(op) if op.tagging == Directive::Copy);
         let status = non_empty_header(headers, STATUS)?;
         Ok(Some(Self {
-            origin: match status.is_some_and(|status| status.eq_ignore_ascii_case("REPLICA")) {
-                true => ForeignOrigin::Replica,
-                false => ForeignOrigin::Import,
+            origin: if status.is_some_and(|status| status.eq_ignore_ascii_case("REPLICA")) {
+                ForeignOrigin::Replica
+            } else {
+                ForeignOrigin::Import
             },
             is_check: flag(headers, CHECK)?,
             is_delete_marker,

@@ -23,7 +23,7 @@ fn request(method: &str, target: &str, headers: &[(&str, &str)]) -> Result<Reque
         })
         .collect();
     let method = Method::from_bytes(method.as_bytes()).unwrap();
-    parse(&method, path, query, &headers, &Domains::default()).map_err(|e| e.code)
+    parse(&method, path, query, &headers, &Domains::default()).map_err(|error| error.code)
 }
 
 fn op(method: &str, target: &str, headers: &[(&str, &str)]) -> Op {

@@ -12,12 +12,12 @@ const BODY_MAX: usize = 64 << 10;
 pub fn access_control_policy(owner: &Owner) -> String {
     let mut document = Document::new("AccessControlPolicy");
     owner.write(&mut document, "Owner");
-    document.element("AccessControlList", |d| {
-        d.element("Grant", |d| {
+    document.element("AccessControlList", |xml| {
+        xml.element("Grant", |xml| {
             let attributes = "xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\" \
                               xsi:type=\"CanonicalUser\"";
-            d.element_with_attributes("Grantee", attributes, |d| owner.write_fields(d));
-            d.text("Permission", "FULL_CONTROL");
+            xml.element_with_attributes("Grantee", attributes, |xml| owner.write_fields(xml));
+            xml.text("Permission", "FULL_CONTROL");
         });
     });
     document.finish()
@@ -86,7 +86,7 @@ mod tests {
         ));
         assert_eq!(parse_acl(text.as_bytes(), &owner), Ok(()));
         assert_eq!(parse_acl(b"", &owner), Ok(()));
-        let code = |text: &str| parse_acl(text.as_bytes(), &owner).map_err(|e| e.code);
+        let code = |text: &str| parse_acl(text.as_bytes(), &owner).map_err(|error| error.code);
         let read = text.replace("FULL_CONTROL", "READ");
         assert_eq!(code(&read), Err(ErrorCode::NotImplemented));
         let group = text.replace(

@@ -32,9 +32,9 @@ pub fn object_attributes(request: &GetObjectAttributes, object: &ObjectAttribute
         document.unescaped_text("ETag", object.etag);
     }
     if let (true, Some(checksum)) = (is_requested(Attribute::Checksum), object.checksum) {
-        document.element("Checksum", |d| {
-            d.text(checksum.checksum.algorithm().element(), &checksum.to_text());
-            d.text("ChecksumType", checksum.kind.as_str());
+        document.element("Checksum", |xml| {
+            xml.text(checksum.checksum.algorithm().element(), &checksum.to_text());
+            xml.text("ChecksumType", checksum.kind.as_str());
         });
     }
     if is_requested(Attribute::ObjectParts) && !object.parts.is_empty() {
@@ -53,20 +53,22 @@ fn write_parts(document: &mut Document, request: &GetObjectAttributes, parts: &[
     let page_max = usize::try_from(request.parts_max).unwrap_or(usize::MAX);
     let after = |part: &&ListedPart| part.number > request.part_number_marker;
     let page: Vec<&ListedPart> = parts.iter().filter(after).take(page_max).collect();
-    let last = page.last().map_or(request.part_number_marker, |p| p.number);
+    let last = page
+        .last()
+        .map_or(request.part_number_marker, |part| part.number);
     // With a page size of 0, reporting truncation would make the client paginate forever.
     let truncated = page_max > 0 && parts.iter().any(|part| part.number > last);
-    document.element("ObjectParts", |d| {
-        d.unescaped_text("PartsCount", parts.len());
-        d.unescaped_text("PartNumberMarker", request.part_number_marker);
-        d.unescaped_text("NextPartNumberMarker", last);
-        d.unescaped_text("MaxParts", request.parts_max);
-        d.unescaped_text("IsTruncated", truncated);
+    document.element("ObjectParts", |xml| {
+        xml.unescaped_text("PartsCount", parts.len());
+        xml.unescaped_text("PartNumberMarker", request.part_number_marker);
+        xml.unescaped_text("NextPartNumberMarker", last);
+        xml.unescaped_text("MaxParts", request.parts_max);
+        xml.unescaped_text("IsTruncated", truncated);
         for part in page.iter().filter(|part| part.checksum.is_some()) {
-            d.element("Part", |d| {
-                write_part_checksum(d, part);
-                d.unescaped_text("PartNumber", part.number);
-                d.unescaped_text("Size", part.size);
+            xml.element("Part", |xml| {
+                write_part_checksum(xml, part);
+                xml.unescaped_text("PartNumber", part.number);
+                xml.unescaped_text("Size", part.size);
             });
         }
     });

@@ -33,11 +33,11 @@ pub fn bucket_list(
 ) -> String {
     let mut document = Document::new("ListAllMyBucketsResult");
     owner.write(&mut document, "Owner");
-    document.element("Buckets", |d| {
+    document.element("Buckets", |xml| {
         for bucket in buckets {
-            d.element("Bucket", |d| {
-                d.text("Name", bucket.name);
-                d.time("CreationDate", bucket.created);
+            xml.element("Bucket", |xml| {
+                xml.text("Name", bucket.name);
+                xml.time("CreationDate", bucket.created);
             });
         }
     });
@@ -129,7 +129,7 @@ impl VersioningExclusions {
         for list in root
             .children
             .iter()
-            .filter(|it| it.name == "ExcludedPrefixes")
+            .filter(|child| child.name == "ExcludedPrefixes")
         {
             list.allow_only(&["Prefix"])?;
             for prefix in &list.children {
@@ -165,7 +165,7 @@ pub fn versioning_configuration_with_exclusions(
         None => {}
     }
     for prefix in &exclusions.prefixes {
-        document.element("ExcludedPrefixes", |d| d.text("Prefix", prefix));
+        document.element("ExcludedPrefixes", |xml| xml.text("Prefix", prefix));
     }
     if exclusions.folders {
         document.text("ExcludeFolders", "true");
@@ -225,7 +225,7 @@ mod tests {
 
     #[test]
     fn rejects_invalid_configurations() {
-        let create = |body: &str| parse_create_bucket(body.as_bytes()).map_err(|e| e.code);
+        let create = |body: &str| parse_create_bucket(body.as_bytes()).map_err(|error| error.code);
         assert_eq!(create("<X/>"), Err(ErrorCode::MalformedXML));
         let other = "<CreateBucketConfiguration><X/></CreateBucketConfiguration>";
         assert_eq!(create(other), Err(ErrorCode::MalformedXML));
@@ -249,7 +249,7 @@ mod tests {
         ];
         for (inner, code) in table {
             let body = format!("<VersioningConfiguration>{inner}</VersioningConfiguration>");
-            let result = parse_versioning(body.as_bytes()).map_err(|e| e.code);
+            let result = parse_versioning(body.as_bytes()).map_err(|error| error.code);
             assert_eq!(result, Err(code), "{inner}");
         }
     }

@@ -134,19 +134,19 @@ pub fn delete_result(outcomes: &[DeleteOutcome<'_>], quiet: bool) -> String {
     for outcome in outcomes {
         match &outcome.result {
             Ok(_) if quiet => {}
-            Ok(deleted) => document.element("Deleted", |d| {
-                d.text("Key", outcome.key);
-                d.optional("VersionId", outcome.version);
+            Ok(deleted) => document.element("Deleted", |xml| {
+                xml.text("Key", outcome.key);
+                xml.optional("VersionId", outcome.version);
                 if let Deleted::MarkerCreated(id) | Deleted::MarkerRemoved(id) = deleted {
-                    d.unescaped_text("DeleteMarker", true);
-                    d.unescaped_text("DeleteMarkerVersionId", id);
+                    xml.unescaped_text("DeleteMarker", true);
+                    xml.unescaped_text("DeleteMarkerVersionId", id);
                 }
             }),
-            Err(error) => document.element("Error", |d| {
-                d.text("Key", outcome.key);
-                d.optional("VersionId", outcome.version);
-                d.text("Code", error.code.as_str());
-                d.text("Message", &error.message);
+            Err(error) => document.element("Error", |xml| {
+                xml.text("Key", outcome.key);
+                xml.optional("VersionId", outcome.version);
+                xml.text("Code", error.code.as_str());
+                xml.text("Message", &error.message);
             }),
         }
     }
@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     fn parse(inner: &str) -> Result<Delete, ErrorCode> {
-        parse_delete(format!("<Delete>{inner}</Delete>").as_bytes()).map_err(|e| e.code)
+        parse_delete(format!("<Delete>{inner}</Delete>").as_bytes()).map_err(|error| error.code)
     }
 
     #[test]
@@ -191,7 +191,7 @@ mod tests {
         let codes: Vec<Option<ErrorCode>> = delete
             .entries
             .iter()
-            .map(|entry| entry.object.as_ref().err().map(|e| e.code))
+            .map(|entry| entry.object.as_ref().err().map(|error| error.code))
             .collect();
         let expected = [
             Some(ErrorCode::KeyTooLongError),

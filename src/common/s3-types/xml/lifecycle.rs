@@ -50,7 +50,8 @@ pub fn parse_lifecycle(body: &[u8]) -> Result<Rules, S3Error> {
         let message = format!("A lifecycle configuration can have at most {RULES_MAX} rules.");
         return Err(S3Error::invalid_request(message));
     }
-    let (digest, mut ids) = (hex::encode(Md5::digest(body)), BTreeSet::new());
+    let digest = hex::encode(Md5::digest(body));
+    let mut ids = BTreeSet::new();
     for (number, rule) in (1..).zip(&mut rules) {
         if rule.id.is_empty() {
             rule.id = format!("{digest:.16}-{number}");
@@ -132,7 +133,11 @@ fn validate_rule(rule: &Rule) -> Result<(), S3Error> {
             "'ObjectSizeLessThan' has to be a value greater than 'ObjectSizeGreaterThan'.",
         );
     }
-    if rule.has_legacy_prefix && rule.noncurrent.is_some_and(|it| it.keep.is_some()) {
+    if rule.has_legacy_prefix
+        && rule
+            .noncurrent
+            .is_some_and(|noncurrent| noncurrent.keep.is_some())
+    {
         return invalid("NewerNoncurrentVersions can only be used in a rule that has a Filter.");
     }
     let action = match (rule.abort_upload_days, rule.expiration) {
@@ -252,34 +257,35 @@ fn parse_child<T: FromStr>(parent: &Element, name: &str) -> Result<Option<T>, S3
 pub fn lifecycle_configuration(rules: &Rules) -> String {
     let mut document = Document::new("LifecycleConfiguration");
     for rule in rules.iter() {
-        document.element("Rule", |d| write_rule(d, rule));
+        document.element("Rule", |xml| write_rule(xml, rule));
     }
     document.finish()
 }
 
 fn write_rule(document: &mut Document, rule: &Rule) {
     document.text("ID", &rule.id);
-    match rule.has_legacy_prefix {
-        true => write_conditions(document, &rule.filter),
-        false => document.element("Filter", |d| write_filter(d, &rule.filter)),
+    if rule.has_legacy_prefix {
+        write_conditions(document, &rule.filter);
+    } else {
+        document.element("Filter", |xml| write_filter(xml, &rule.filter));
     }
     document.text("Status", if rule.enabled { "Enabled" } else { "Disabled" });
     if let Some(expiration) = rule.expiration {
-        document.element("Expiration", |d| match expiration {
-            Expiration::Days(days) => d.unescaped_text("Days", days),
-            Expiration::Date(millis) => d.time("Date", Timestamp::from_millis(millis)),
-            Expiration::DeleteMarker(is_enabled) => d.unescaped_text(DELETE_MARKER, is_enabled),
+        document.element("Expiration", |xml| match expiration {
+            Expiration::Days(days) => xml.unescaped_text("Days", days),
+            Expiration::Date(millis) => xml.time("Date", Timestamp::from_millis(millis)),
+            Expiration::DeleteMarker(is_enabled) => xml.unescaped_text(DELETE_MARKER, is_enabled),
         });
     }
     if let Some(noncurrent) = rule.noncurrent {
-        document.element(NONCURRENT, |d| {
-            write_number(d, "NoncurrentDays", noncurrent.days);
-            write_number(d, "NewerNoncurrentVersions", noncurrent.keep);
+        document.element(NONCURRENT, |xml| {
+            write_number(xml, "NoncurrentDays", noncurrent.days);
+            write_number(xml, "NewerNoncurrentVersions", noncurrent.keep);
         });
     }
     if let Some(days) = rule.abort_upload_days {
-        document.element(ABORT_UPLOAD, |d| {
-            d.unescaped_text("DaysAfterInitiation", days);
+        document.element(ABORT_UPLOAD, |xml| {
+            xml.unescaped_text("DaysAfterInitiation", days);
         });
     }
 }
@@ -288,16 +294,16 @@ fn write_filter(document: &mut Document, filter: &Filter) {
     let bounds = filter.larger_than.iter().chain(&filter.smaller_than);
     match filter.prefix.iter().count() + filter.tags.len() + bounds.count() {
         0 | 1 => write_conditions(document, filter),
-        _ => document.element("And", |d| write_conditions(d, filter)),
+        _ => document.element("And", |xml| write_conditions(xml, filter)),
     }
 }
 
 fn write_conditions(document: &mut Document, filter: &Filter) {
     document.optional("Prefix", filter.prefix.as_deref());
     for (key, value) in &filter.tags {
-        document.element("Tag", |d| {
-            d.text("Key", key);
-            d.text("Value", value);
+        document.element("Tag", |xml| {
+            xml.text("Key", key);
+            xml.text("Value", value);
         });
     }
     write_number(document, LARGER_THAN, filter.larger_than);
@@ -312,7 +318,8 @@ fn write_number(document: &mut Document, name: &str, number: Option<impl Into<u6
 
 /// Returns the value of the `x-amz-expiration` header.
 pub fn expiration_header(deadline: Deadline<'_>) -> String {
-    let (date, id) = (http_date(deadline.at), rule_id_header(deadline.rule));
+    let date = http_date(deadline.at);
+    let id = rule_id_header(deadline.rule);
     format!("expiry-date=\"{date}\", rule-id=\"{id}\"")
 }
 

@@ -53,7 +53,7 @@ impl<Entry, Position> Page<'_, Entry, Position> {
 
     pub(super) fn write_prefixes(&self, document: &mut Document, encoding: Encoding) {
         for prefix in self.prefixes {
-            document.element("CommonPrefixes", |d| d.key("Prefix", prefix, encoding));
+            document.element("CommonPrefixes", |xml| xml.key("Prefix", prefix, encoding));
         }
     }
 }
@@ -123,18 +123,18 @@ fn write_objects(
     owner: Option<&Owner>,
 ) {
     for object in objects {
-        document.element("Contents", |d| {
-            d.key("Key", object.key, encoding);
-            d.time("LastModified", object.modified);
-            d.etag(object.etag);
-            write_checksum(d, object.checksum);
-            d.unescaped_text("Size", object.size);
+        document.element("Contents", |xml| {
+            xml.key("Key", object.key, encoding);
+            xml.time("LastModified", object.modified);
+            xml.etag(object.etag);
+            write_checksum(xml, object.checksum);
+            xml.unescaped_text("Size", object.size);
             if let Some(owner) = owner {
-                owner.write(d, "Owner");
+                owner.write(xml, "Owner");
             }
-            d.text("StorageClass", storage_class_name(object.storage_class));
+            xml.text("StorageClass", storage_class_name(object.storage_class));
             if let Some(metadata) = object.metadata {
-                metadata.write(d);
+                metadata.write(xml);
             }
         });
     }

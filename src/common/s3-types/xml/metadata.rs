@@ -16,12 +16,12 @@ pub struct ListedMetadata {
 
 impl ListedMetadata {
     pub(super) fn write(&self, document: &mut Document) {
-        document.element("UserMetadata", |d| {
+        document.element("UserMetadata", |xml| {
             for (name, value) in &self.system {
-                d.text(name, value);
+                xml.text(name, value);
             }
             for (name, value) in &self.user {
-                d.text(&element_name(name), value);
+                xml.text(&element_name(name), value);
             }
         });
         let mut tags = String::new();

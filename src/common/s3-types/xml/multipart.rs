@@ -177,14 +177,14 @@ pub fn upload_list(
     document.unescaped_text("MaxUploads", scope.keys_max);
     document.unescaped_text("IsTruncated", page.next.is_some());
     for upload in page.entries {
-        document.element("Upload", |d| {
-            d.key("Key", upload.key, scope.encoding);
-            d.text("UploadId", upload.upload_id);
-            owner.write(d, "Initiator");
-            owner.write(d, "Owner");
-            d.text("StorageClass", storage_class_name(upload.storage_class));
-            d.time("Initiated", upload.initiated);
-            write_checksum(d, upload.checksum.map(|c| (c.algorithm, c.kind)));
+        document.element("Upload", |xml| {
+            xml.key("Key", upload.key, scope.encoding);
+            xml.text("UploadId", upload.upload_id);
+            owner.write(xml, "Initiator");
+            owner.write(xml, "Owner");
+            xml.text("StorageClass", storage_class_name(upload.storage_class));
+            xml.time("Initiated", upload.initiated);
+            write_checksum(xml, upload.checksum.map(|c| (c.algorithm, c.kind)));
         });
     }
     page.write_prefixes(&mut document, scope.encoding);
@@ -243,12 +243,12 @@ pub fn part_list(
         upload.checksum.map(|c| (c.algorithm, c.kind)),
     );
     for part in parts {
-        document.element("Part", |d| {
-            d.unescaped_text("PartNumber", part.number);
-            d.time("LastModified", part.modified);
-            d.etag(part.etag);
-            d.unescaped_text("Size", part.size);
-            write_part_checksum(d, part);
+        document.element("Part", |xml| {
+            xml.unescaped_text("PartNumber", part.number);
+            xml.time("LastModified", part.modified);
+            xml.etag(part.etag);
+            xml.unescaped_text("Size", part.size);
+            write_part_checksum(xml, part);
         });
     }
     document.finish()
@@ -269,7 +269,7 @@ mod tests {
 
     fn parse(inner: &str) -> Result<Vec<CompletedPart>, ErrorCode> {
         let body = format!("<CompleteMultipartUpload>{inner}</CompleteMultipartUpload>");
-        parse_complete(body.as_bytes()).map_err(|e| e.code)
+        parse_complete(body.as_bytes()).map_err(|error| error.code)
     }
 
     fn part(number: u32) -> String {
@@ -323,11 +323,11 @@ mod tests {
         let parts = parse(&format!("\n{}\n{more}\n", part(1))).unwrap();
         let read: Vec<(u32, &str, bool)> = parts
             .iter()
-            .map(|p| (p.number, p.etag.as_str(), p.checksum.is_some()))
+            .map(|part| (part.number, part.etag.as_str(), part.checksum.is_some()))
             .collect();
         assert_eq!(read, [(1, "aa", false), (10_000, "bb", true)]);
         assert_eq!(
-            parse(&(1..=10_000).map(part).collect::<String>()).map(|p| p.len()),
+            parse(&(1..=10_000).map(part).collect::<String>()).map(|parts| parts.len()),
             Ok(10_000)
         );
     }

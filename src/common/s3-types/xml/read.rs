@@ -122,13 +122,14 @@ impl Element {
     ///
     /// `MalformedXML` for any other child.
     pub fn allow_only(&self, names: &[&str]) -> Result<(), S3Error> {
-        match self
+        if self
             .children
             .iter()
             .all(|c| names.contains(&c.name.as_str()))
         {
-            true => Ok(()),
-            false => Err(ErrorCode::MalformedXML.into()),
+            Ok(())
+        } else {
+            Err(ErrorCode::MalformedXML.into())
         }
     }
 }
@@ -200,7 +201,9 @@ mod tests {
     use super::*;
 
     fn code(body: &[u8]) -> Option<ErrorCode> {
-        Element::parse(body, "A", 1 << 20).err().map(|e| e.code)
+        Element::parse(body, "A", 1 << 20)
+            .err()
+            .map(|error| error.code)
     }
 
     #[test]

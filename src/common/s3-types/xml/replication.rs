@@ -74,7 +74,8 @@ pub fn parse_replication(body: &[u8]) -> Result<Vec<ReplicationRule>, S3Error> {
         return Err(S3Error::invalid_request(message));
     }
     let digest = hex::encode(Md5::digest(body));
-    let (mut ids, mut priorities) = (BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut priorities = BTreeSet::new();
     for (number, rule) in (1..).zip(&mut rules) {
         if rule.id.is_empty() {
             rule.id = format!("{digest:.16}-{number}");
@@ -165,7 +166,8 @@ fn add_conditions(parent: &Element, rule: &mut ReplicationRule) -> Result<(), S3
             "Prefix" if rule.prefix.is_empty() => child.raw_text()?.clone_into(&mut rule.prefix),
             "Tag" if !child.has_text() => {
                 child.allow_only(&["Key", "Value"])?;
-                let (key, value) = (text_of(child, "Key")?, text_of(child, "Value")?);
+                let key = text_of(child, "Key")?;
+                let value = text_of(child, "Value")?;
                 if !key.is_empty() || !value.is_empty() {
                     rule.tags.push((key.to_owned(), value.to_owned()));
                 }
@@ -246,45 +248,45 @@ pub fn replication_configuration<'a>(
 ) -> String {
     let mut document = Document::new("ReplicationConfiguration");
     for rule in rules {
-        document.element("Rule", |d| write_rule(d, rule));
+        document.element("Rule", |xml| write_rule(xml, rule));
     }
     document.text("Role", "");
     document.finish()
 }
 
 fn write_rule(document: &mut Document, rule: &ReplicationRule) {
-    let status = |d: &mut Document, is_on| {
-        d.text("Status", if is_on { "Enabled" } else { "Disabled" });
+    let status = |xml: &mut Document, is_on| {
+        xml.text("Status", if is_on { "Enabled" } else { "Disabled" });
     };
     document.text("ID", &rule.id);
     status(document, rule.enabled);
     document.unescaped_text("Priority", rule.priority);
-    document.element(DELETE_MARKERS, |d| status(d, rule.delete_markers));
-    document.element(DELETES, |d| status(d, rule.deletes));
-    document.element("Destination", |d| {
-        d.text("Bucket", &rule.target);
-        d.optional("StorageClass", rule.storage_class.as_deref());
+    document.element(DELETE_MARKERS, |xml| status(xml, rule.delete_markers));
+    document.element(DELETES, |xml| status(xml, rule.deletes));
+    document.element("Destination", |xml| {
+        xml.text("Bucket", &rule.target);
+        xml.optional("StorageClass", rule.storage_class.as_deref());
     });
-    let conditions = |d: &mut Document| {
+    let conditions = |xml: &mut Document| {
         let has_prefix = !rule.prefix.is_empty() || rule.tags.is_empty();
-        d.optional("Prefix", has_prefix.then_some(&rule.prefix));
+        xml.optional("Prefix", has_prefix.then_some(&rule.prefix));
         for (key, value) in &rule.tags {
-            d.element("Tag", |d| {
-                d.text("Key", key);
-                d.text("Value", value);
+            xml.element("Tag", |xml| {
+                xml.text("Key", key);
+                xml.text("Value", value);
             });
         }
     };
     match rule.tags.len() + usize::from(!rule.prefix.is_empty()) {
         ..2 => document.element("Filter", conditions),
-        _ => document.element("Filter", |d| d.element("And", conditions)),
+        _ => document.element("Filter", |xml| xml.element("And", conditions)),
     }
-    document.element(CRITERIA, |d| {
-        d.element(REPLICA_MODIFICATIONS, |d| {
-            status(d, rule.replica_modifications);
+    document.element(CRITERIA, |xml| {
+        xml.element(REPLICA_MODIFICATIONS, |xml| {
+            status(xml, rule.replica_modifications);
         });
     });
-    document.element(EXISTING_OBJECTS, |d| status(d, rule.existing_objects));
+    document.element(EXISTING_OBJECTS, |xml| status(xml, rule.existing_objects));
 }
 
 #[cfg(test)]

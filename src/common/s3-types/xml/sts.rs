@@ -85,22 +85,22 @@ pub struct NewSession<'a> {
 pub fn assume_role_result(session: &NewSession<'_>, request_id: &str) -> String {
     let (response, result) = session.grant.element_names();
     let mut document = Document::with_namespace(NAMESPACE, response);
-    document.element(result, |d| {
+    document.element(result, |xml| {
         if let Some(subject) = session.grant.subject_element() {
-            d.optional(subject, session.subject);
+            xml.optional(subject, session.subject);
         }
-        d.element("AssumedRoleUser", |d| {
-            d.text("Arn", "");
-            d.text("AssumedRoleId", "");
+        xml.element("AssumedRoleUser", |xml| {
+            xml.text("Arn", "");
+            xml.text("AssumedRoleId", "");
         });
-        d.element("Credentials", |d| {
-            d.text("AccessKeyId", session.access_key);
-            d.text("SecretAccessKey", session.secret_key);
-            d.text("SessionToken", session.token);
-            d.time("Expiration", session.expiration);
+        xml.element("Credentials", |xml| {
+            xml.text("AccessKeyId", session.access_key);
+            xml.text("SecretAccessKey", session.secret_key);
+            xml.text("SessionToken", session.token);
+            xml.time("Expiration", session.expiration);
         });
     });
-    document.element("ResponseMetadata", |d| d.text("RequestId", request_id));
+    document.element("ResponseMetadata", |xml| xml.text("RequestId", request_id));
     document.finish()
 }
 
@@ -109,8 +109,8 @@ impl S3Error {
     pub fn to_sts_xml(&self, request_id: &str) -> String {
         let is_client_error = self.code.status().is_client_error();
         let mut document = Document::with_namespace(NAMESPACE, "ErrorResponse");
-        document.element("Error", |d| {
-            d.text(
+        document.element("Error", |xml| {
+            xml.text(
                 "Type",
                 if is_client_error {
                     "Sender"
@@ -118,8 +118,8 @@ impl S3Error {
                     "Receiver"
                 },
             );
-            d.text("Code", self.code.as_str());
-            d.text("Message", &truncate_echo(&self.message, ERROR_TEXT_MAX));
+            xml.text("Code", self.code.as_str());
+            xml.text("Message", &truncate_echo(&self.message, ERROR_TEXT_MAX));
         });
         document.text("RequestId", request_id);
         document.finish()

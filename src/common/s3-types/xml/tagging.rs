@@ -11,11 +11,11 @@ pub(super) const BODY_MAX: usize = 256 << 10;
 /// Serializes the `GetObjectTagging` and `GetBucketTagging` response.
 pub fn tagging(tags: &TagSet) -> String {
     let mut document = Document::new("Tagging");
-    document.element("TagSet", |d| {
+    document.element("TagSet", |xml| {
         for (key, value) in tags.pairs() {
-            d.element("Tag", |d| {
-                d.text("Key", key);
-                d.text("Value", value);
+            xml.element("Tag", |xml| {
+                xml.text("Key", key);
+                xml.text("Value", value);
             });
         }
     });
@@ -56,7 +56,7 @@ mod tests {
         let body = format!("<Tagging><TagSet>{inner}</TagSet></Tagging>");
         parse_tagging(body.as_bytes(), TagTarget::Object)
             .map(|tags| tags.len())
-            .map_err(|e| e.code)
+            .map_err(|error| error.code)
     }
 
     #[test]
@@ -73,7 +73,10 @@ mod tests {
             .collect();
         assert_eq!(code(&many), Err(ErrorCode::BadRequest));
         let setless = parse_tagging(b"<Tagging><Tag/></Tagging>", TagTarget::Object);
-        assert_eq!(setless.map_err(|e| e.code), Err(ErrorCode::MalformedXML));
+        assert_eq!(
+            setless.map_err(|error| error.code),
+            Err(ErrorCode::MalformedXML)
+        );
     }
 
     #[test]

@@ -57,27 +57,28 @@ pub fn version_list(
     write_scope(&mut document, scope);
     document.unescaped_text("IsTruncated", page.next.is_some());
     for entry in page.entries {
-        let (object, is_object) = (&entry.object, entry.kind == VersionKind::Version);
+        let object = &entry.object;
+        let is_object = entry.kind == VersionKind::Version;
         let element = if is_object { "Version" } else { "DeleteMarker" };
-        document.element(element, |d| {
-            d.key("Key", object.key, scope.encoding);
-            d.unescaped_text("VersionId", entry.version);
-            d.unescaped_text("IsLatest", entry.is_latest);
-            d.time("LastModified", object.modified);
+        document.element(element, |xml| {
+            xml.key("Key", object.key, scope.encoding);
+            xml.unescaped_text("VersionId", entry.version);
+            xml.unescaped_text("IsLatest", entry.is_latest);
+            xml.time("LastModified", object.modified);
             if is_object {
-                d.etag(object.etag);
-                write_checksum(d, object.checksum);
-                d.unescaped_text("Size", object.size);
+                xml.etag(object.etag);
+                write_checksum(xml, object.checksum);
+                xml.unescaped_text("Size", object.size);
             }
-            owner.write(d, "Owner");
+            owner.write(xml, "Owner");
             if is_object {
-                d.text("StorageClass", storage_class_name(object.storage_class));
+                xml.text("StorageClass", storage_class_name(object.storage_class));
             }
             if let Some(metadata) = object.metadata {
-                metadata.write(d);
+                metadata.write(xml);
             }
             if entry.is_imported && scope.with_metadata {
-                d.unescaped_text("Imported", true);
+                xml.unescaped_text("Imported", true);
             }
         });
     }

@@ -17,10 +17,11 @@ const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
 /// Escaping multiplies the length by up to six, so an unbounded echo would let a request occupy
 /// much more memory than its own size.
 pub(super) fn truncate_echo(text: &str, len_max: usize) -> Cow<'_, str> {
-    match text.len() > len_max {
+    if text.len() > len_max {
         // Rounding up keeps the result longer than the limit, so it never equals a valid value.
-        true => format!("{}...", &text[..text.ceil_char_boundary(len_max)]).into(),
-        false => text.into(),
+        format!("{}...", &text[..text.ceil_char_boundary(len_max)]).into()
+    } else {
+        text.into()
     }
 }
 

@@ -67,13 +67,16 @@ impl Settings {
             };
             entries.extend(parse_pairs(rest)?.into_iter().map(to_entry));
         }
-        if !entries.iter().any(|it| !it.is_known() && it.is_ignorable()) {
+        if !entries
+            .iter()
+            .any(|entry| !entry.is_known() && entry.is_ignorable())
+        {
             return Self::parse(text);
         }
-        entries.retain(|it| !it.is_ignorable());
-        let unknown = entries.iter().filter(|it| !it.is_known());
+        entries.retain(|entry| !entry.is_ignorable());
+        let unknown = entries.iter().filter(|entry| !entry.is_known());
         let unknown: Vec<_> = unknown
-            .map(|it| format!("{} {}", it.section, it.key))
+            .map(|entry| format!("{} {}", entry.section, entry.key))
             .collect();
         if !unknown.is_empty() {
             let unknown = unknown.join(", ");
@@ -83,10 +86,10 @@ impl Settings {
             )));
         }
         let mut settings = Self::default();
-        for it in &entries {
-            let pair = (it.key.as_str(), it.value.as_str());
+        for entry in &entries {
+            let pair = (entry.key.as_str(), entry.value.as_str());
             settings.set(&format_line(
-                &Section::parse(it.section)?,
+                &Section::parse(entry.section)?,
                 [pair].into_iter(),
             ))?;
         }

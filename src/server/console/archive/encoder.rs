@@ -102,7 +102,8 @@ impl ZipEncoder {
 
     /// Returns the data descriptor that ends the current entry.
     pub(super) fn end_entry(&mut self) -> Bytes {
-        let (entry, directory) = (&self.entry, &mut self.directory);
+        let entry = &self.entry;
+        let directory = &mut self.directory;
         let extra = entry.extra_field(&[entry.size, entry.size, entry.offset]);
         let mode: u32 = if entry.name.ends_with('/') {
             0o040_755
@@ -192,7 +193,8 @@ mod tests {
 
     #[test]
     fn sizes_and_offsets_may_exceed_4_gib() {
-        let (mut encoder, mut file) = (ZipEncoder::default(), tempfile::tempfile().unwrap());
+        let mut encoder = ZipEncoder::default();
+        let mut file = tempfile::tempfile().unwrap();
         let header = encoder.begin_entry("large".to_owned(), 5 << 30, Timestamp::from_millis(0));
         file.write_all(&header).unwrap();
         file.seek_relative(5 << 30).unwrap();
@@ -214,7 +216,8 @@ mod tests {
     #[test]
     fn entry_count_may_be_zero_or_exceed_16_bits() {
         for count in [0, 65_536] {
-            let (mut encoder, mut bytes) = (ZipEncoder::default(), Vec::new());
+            let mut encoder = ZipEncoder::default();
+            let mut bytes = Vec::new();
             for number in 0..count {
                 bytes.extend(add_text(&mut encoder, &number.to_string(), ""));
             }

@@ -183,7 +183,8 @@ async fn inspect(
     }
     let file = |(drive, records): (String, Result<Vec<String>, String>)| {
         let text = records.map_or_else(|reason| reason + "\n", |records| records.join("\n"));
-        let (drive, key) = (drive.trim_start_matches('/'), target.key.as_str());
+        let drive = drive.trim_start_matches('/');
+        let key = target.key.as_str();
         let name = format!("{drive}/{}/{key}/rows.txt", target.bucket);
         (name, text.into_bytes())
     };

@@ -98,10 +98,11 @@ fn to_event_list(mut report: QueueReport) -> EventList {
 }
 
 fn merge(targets: &mut Vec<TargetStatus>, reported: TargetStatus) {
-    let queue_id = |it: &TargetStatus| TargetName::parse_arn(&it.arn).map(|it| it.queue_id());
+    let queue_id =
+        |target: &TargetStatus| TargetName::parse_arn(&target.arn).map(|name| name.queue_id());
     match targets
         .iter_mut()
-        .find(|it| queue_id(it) == queue_id(&reported))
+        .find(|target| queue_id(target) == queue_id(&reported))
     {
         Some(target) => target.merge(reported),
         None => targets.push(reported),
@@ -115,10 +116,10 @@ pub(super) async fn check_changed_targets(
     new: &Config,
     state: &State,
 ) -> Result<(), String> {
-    let defined = old.notify_targets.iter().filter(|it| it.is_defined);
-    for name in defined.map(|it| &it.name) {
-        let mut remaining = new.notify_targets.iter().filter(|it| it.is_defined);
-        if !remaining.any(|it| it.name == *name)
+    let defined = old.notify_targets.iter().filter(|target| target.is_defined);
+    for name in defined.map(|target| &target.name) {
+        let mut remaining = new.notify_targets.iter().filter(|target| target.is_defined);
+        if !remaining.any(|target| target.name == *name)
             && let Some(bucket) = find_subscriber(state, name)
         {
             return Err(format!(
@@ -128,10 +129,11 @@ pub(super) async fn check_changed_targets(
         }
     }
     for settings in &new.notify_targets {
-        let (name, config) = (&settings.name, &settings.config);
+        let name = &settings.name;
+        let config = &settings.config;
         // The limit of a backlog must be adjustable during an outage.
         let mut known = old.notify_targets.iter();
-        if known.any(|it| it.name == *name && it.config == *config) {
+        if known.any(|target| target.name == *name && target.config == *config) {
             continue;
         }
         let invalid = |error| format!("{name} {error}");

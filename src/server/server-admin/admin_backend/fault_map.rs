@@ -41,7 +41,7 @@ pub(super) async fn handle(
         is_healthy &= set
             .drives
             .iter()
-            .all(|it| it.state == "online" && !it.assumed_failed);
+            .all(|drive| drive.state == "online" && !drive.assumed_failed);
     }
     let (status, summary) = summarize(map.tolerance, is_healthy);
     json_response(&FaultMap {
@@ -62,14 +62,20 @@ impl ClusterAdmin {
                 || failures.drives.contains(&self.drive_name(handle))
         };
         let nodes = self.map_nodes(failures);
-        let stops_node = nodes.iter().any(|it| it.online && it.assumed_failed);
+        let stops_node = nodes.iter().any(|node| node.online && node.assumed_failed);
         let (tolerance, by_set) = fault_tolerance::simulate(node, &is_failed, stops_node);
         let space: BTreeMap<_, _> = all_drives(&node.topology, node.admin_client.as_ref())
             .iter()
-            .map(|it| ((it.pool, it.set, it.index), (it.total, it.free)))
+            .map(|drive| {
+                (
+                    (drive.pool, drive.set, drive.index),
+                    (drive.total, drive.free),
+                )
+            })
             .collect();
         let describe_drive = |handle: &Arc<DriveHandle>| {
-            let (at, state) = (handle.identity(), state_name(&handle.status()));
+            let at = handle.identity();
+            let state = state_name(&handle.status());
             let space = space.get(&(at.pool, at.set, at.drive_index)).copied();
             let (total_bytes, free_bytes) =
                 space.filter(|_| state != "offline").unwrap_or_default();

@@ -149,7 +149,7 @@ pub(super) async fn background_status(
             let mut entry = drive_info(drive);
             let drive_metrics = host_metrics
                 .get(&node.address)
-                .and_then(|it| it.as_ref().ok()?.drives.get(&drive.path));
+                .and_then(|metrics| metrics.as_ref().ok()?.drives.get(&drive.path));
             if let Some(drive_metrics) =
                 drive_metrics.filter(|_| drive.state == DriveState::Healing)
             {

@@ -59,13 +59,16 @@ fn add_event_targets(info: &mut ServerInfo, targets: Vec<TargetStatus>) {
     info.warnings
         .extend(targets.iter().filter_map(TargetStatus::warning));
     let mut by_kind: BTreeMap<String, StatusById> = BTreeMap::new();
-    for target in targets.into_iter().filter(|it| !it.endpoint.is_empty()) {
+    for target in targets
+        .into_iter()
+        .filter(|target| !target.endpoint.is_empty())
+    {
         let status = Some(target.state);
         let entry = BTreeMap::from([(target.id, ServiceStatus { status })]);
         by_kind.entry(target.kind).or_default().push(entry);
         info.sqs_arn.push(target.arn);
     }
-    info.services.notifications = by_kind.into_iter().map(|it| [it].into()).collect();
+    info.services.notifications = by_kind.into_iter().map(|entry| [entry].into()).collect();
 }
 
 /// Builds the part of the server info that the health report also includes.
@@ -305,7 +308,8 @@ fn counted_usage(snapshot: &UsageSnapshot, state: &State) -> CountedUsage {
     let buckets = snapshot.buckets();
     for (name, bucket) in &state.buckets {
         if let Some(usage) = buckets.get(&bucket.id()) {
-            let (size, counts) = (usage.bytes, counts(usage));
+            let size = usage.bytes;
+            let counts = counts(usage);
             counted.buckets_sizes.insert(name.to_string(), size);
             counted
                 .buckets_usage_info
@@ -325,10 +329,10 @@ fn standby_warnings(status: &SiteStatus) -> Vec<String> {
         ));
     }
     let mut sites = status.primary.iter().chain(&status.standby);
-    if sites.any(|it| {
-        it.lag_seconds(status.now_ms) > LAG_WARNING_SECS
-            || !it.progress.exceptions.is_empty()
-            || !it.progress.error.is_empty()
+    if sites.any(|site| {
+        site.lag_seconds(status.now_ms) > LAG_WARNING_SECS
+            || !site.progress.exceptions.is_empty()
+            || !site.progress.error.is_empty()
     }) {
         warnings.push("The standby site is not current. Run `sarsen standby status`.".to_owned());
     }

@@ -108,7 +108,8 @@ async fn evaluate(store: &Store, mut scan: ExpiryScan) -> Result<DryRunReport, S
 
 fn add(report: &mut DryRunReport, due: DueKey) {
     for action in due.actions {
-        let (name, header) = (action.kind.as_str(), action.header);
+        let name = action.kind.as_str();
+        let header = action.header;
         let total = report.totals.entry(name.to_owned()).or_default();
         total.count += 1;
         total.bytes += header.size;

@@ -216,10 +216,8 @@ fn rpc_metrics(collected_at: &str, hosts: &[&HostMetrics]) -> Value {
             .flatten()
             .max()
             .map(|ping| ping.as_secs_f64() * 1000.0);
-        let (up, down) = (
-            pings().flatten().count(),
-            pings().filter(Option::is_none).count(),
-        );
+        let up = pings().flatten().count();
+        let down = pings().filter(Option::is_none).count();
         json!({ "collectedAt": collected_at, "connected": up, "disconnected": down, "lastPingMS": slowest_ms, "lastPongTime": (up > 0).then_some(collected_at) })
     };
     let mut links = to(None);

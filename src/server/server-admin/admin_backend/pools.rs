@@ -130,10 +130,14 @@ pub(super) fn rebalance_status(
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
     let moves = &ctx.state.pools;
-    let status = match moves.needs_rebalance || !moves.relocations.is_empty() {
-        true if moves.is_relocation_paused() => "Stopped",
-        true => "Started",
-        false => "Completed",
+    let status = if moves.needs_rebalance || !moves.relocations.is_empty() {
+        if moves.is_relocation_paused() {
+            "Stopped"
+        } else {
+            "Started"
+        }
+    } else {
+        "Completed"
     };
     let pools = admin.pools();
     let pools = pools.iter().enumerate().map(|(index, pool)| {
@@ -176,7 +180,8 @@ fn find<'a>(name: &str, pools: &'a [Pool]) -> Result<(usize, &'a Pool), S3Error>
 }
 
 fn describe(index: usize, pool: &Pool, admin: &ClusterAdmin, ctx: &AdminContext) -> PoolStatus {
-    let (state, moved) = (&ctx.state.pools, moved_from(pool, ctx));
+    let state = &ctx.state.pools;
+    let moved = moved_from(pool, ctx);
     let (total, free) = pool_capacity(index, admin);
     let since_ms = state.drained_since_ms.get(&pool.number).copied();
     let progress = DecommissionProgress {

@@ -18,7 +18,8 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Probes new and changed providers only, so that an outage of one does not block unrelated
 /// changes.
 pub(super) async fn probe(old: IdentityConfig, new: IdentityConfig) -> Result<(), String> {
-    let (providers, ldap_config) = (old.oidc, old.ldap);
+    let providers = old.oidc;
+    let ldap_config = old.ldap;
     for provider in new.oidc {
         if providers.contains(&provider) {
             continue;
@@ -47,15 +48,17 @@ fn outbound_endpoints(config: &Config) -> Vec<(&str, String)> {
             .unwrap_or(if is_secure { 443 } else { 80 });
         format!("{}:{port}", endpoint.host().unwrap_or_default())
     };
-    let (hooks, identity) = (&config.webhooks, &config.identity);
+    let hooks = &config.webhooks;
+    let identity = &config.identity;
     let hooks = hooks.audit.iter().chain(&hooks.log);
     let hooks = hooks.map(|hook| (&*hook.name, address(&hook.endpoint)));
     let providers = identity.oidc.iter();
-    let providers = providers.map(|it| ("identity_openid", address(&it.discovery_url)));
+    let providers = providers.map(|provider| ("identity_openid", address(&provider.discovery_url)));
     let plugin = identity.plugin.iter();
-    let plugin = plugin.map(|it| ("identity_plugin", address(&it.url)));
+    let plugin = plugin.map(|plugin| ("identity_plugin", address(&plugin.url)));
     let ldap_config = identity.ldap.iter();
-    let ldap_config = ldap_config.map(|it| ("identity_ldap", format!("{}:{}", it.host, it.port)));
+    let ldap_config =
+        ldap_config.map(|ldap| ("identity_ldap", format!("{}:{}", ldap.host, ldap.port)));
     let all = hooks.chain(providers).chain(plugin).chain(ldap_config);
     all.collect()
 }
@@ -77,7 +80,7 @@ pub(super) async fn reject_self_references(
     let known = outbound_endpoints(old);
     for (name, endpoint) in outbound_endpoints(new)
         .iter()
-        .filter(|it| !known.contains(it))
+        .filter(|endpoint| !known.contains(endpoint))
     {
         let node_addresses = join_all(nodes.iter().map(|node| resolve(node))).await;
         let is_node = |(ip, port): &(IpAddr, u16)| {

@@ -29,7 +29,10 @@ pub(super) async fn update(
     // MinIO's clients cannot confirm, and expect a single node to restart.
     op.options.allow_downtime |= admin.nodes().len() == 1;
     let status = start_and_stage(op.action, op.options, admin).await?;
-    let target = status.rollout.and_then(|it| it.version).unwrap_or_default();
+    let target = status
+        .rollout
+        .and_then(|rollout| rollout.version)
+        .unwrap_or_default();
     let result = |node: NodeUpdateStatus| ServerUpdateResult {
         host: node.address,
         err: (node.from_version == target)
@@ -39,7 +42,9 @@ pub(super) async fn update(
     };
     let results: Vec<_> = status.nodes.into_iter().map(result).collect();
     match op.format {
-        UpdateReply::MinioV1 => json_response(&results.iter().min_by_key(|it| it.err.is_some())),
+        UpdateReply::MinioV1 => {
+            json_response(&results.iter().min_by_key(|result| result.err.is_some()))
+        }
         _ => json_response(&ServerUpdateResponse {
             dry_run: op.options.dry_run,
             results,
@@ -55,10 +60,14 @@ async fn start_and_stage(
 ) -> Result<UpdateStatus, S3Error> {
     options.wait_for_staging = true;
     let status = admin.updater.handle(action, options).await?;
-    match status.rollout.as_ref().filter(|it| it.state == "halted") {
-        Some(it) => Err(S3Error::new(
+    match status
+        .rollout
+        .as_ref()
+        .filter(|rollout| rollout.state == "halted")
+    {
+        Some(rollout) => Err(S3Error::new(
             ErrorCode::XMinioAdminUpdateApplyFailure,
-            it.message.clone(),
+            rollout.message.clone(),
         )),
         None => Ok(status),
     }

@@ -24,14 +24,16 @@ pub(crate) async fn run(topology: &Arc<Topology>, params: &DriveTestParams) -> D
     // Use random data, which the storage cannot compress.
     let mut block = vec![0; params.block_size];
     let filled = getrandom::fill(&mut block).map_err(|error| error.to_string());
-    let (block, size) = (Bytes::from(block), params.size);
+    let block = Bytes::from(block);
+    let size = params.size;
     let paths = topology
         .local_handles()
         .map(|handle| handle.path().to_owned());
     let paths: Vec<_> = paths.collect();
     let concurrency = if params.serial { 1 } else { paths.len().max(1) };
     let measured = stream::iter(paths).map(|path| {
-        let (block, filled) = (block.clone(), filled.clone());
+        let block = block.clone();
+        let filled = filled.clone();
         async move {
             let display_path = path.display().to_string();
             let measured = spawn_blocking(move || drive::measure_speed(&path, size, &block));

@@ -24,9 +24,10 @@ const CONCURRENCY: usize = 8;
 
 /// Returns a payload for a peer.
 pub(crate) fn send(len: usize) -> Result<Vec<u8>, String> {
-    match len <= PAYLOAD_LEN {
-        true => Ok(vec![0; len]),
-        false => Err("requested payload is too large".to_owned()),
+    if len <= PAYLOAD_LEN {
+        Ok(vec![0; len])
+    } else {
+        Err("requested payload is too large".to_owned())
     }
 }
 
@@ -47,7 +48,8 @@ pub(crate) async fn receive(node: &LocalNode, time: Duration) -> NetworkTestResp
 }
 
 async fn receive_from(admin_client: &NodeAdminClient, peer: NodeId, time: Duration) -> u64 {
-    let (started, received) = (Instant::now(), AtomicU64::new(0));
+    let started = Instant::now();
+    let received = AtomicU64::new(0);
     let request = DownloadRequest {
         len: PAYLOAD_LEN as u64,
     };

@@ -47,9 +47,12 @@ pub(crate) async fn run(
     // The test bucket was just created, possibly through another node.
     let barrier = node.cluster_state.barrier().await;
     barrier.map_err(|error| error.to_string())?;
-    let (store, node_id) = (&node.store, node.topology.node_id);
+    let store = &node.store;
+    let node_id = node.topology.node_id;
     let bucket = BucketId::from_u64(phase.bucket);
-    let (started, next, done) = (Instant::now(), AtomicU64::new(0), AtomicU64::new(0));
+    let started = Instant::now();
+    let next = AtomicU64::new(0);
+    let done = AtomicU64::new(0);
     // Use random data, which the storage cannot compress.
     let mut block = vec![0; BLOCK_LEN];
     getrandom::fill(&mut block).map_err(|error| error.to_string())?;
@@ -145,7 +148,8 @@ pub(super) async fn measure(
         if sender.send(line).await.is_err() || !keep_tuning {
             return;
         }
-        (best, params.concurrency) = (sum, params.concurrency * 2);
+        best = sum;
+        params.concurrency *= 2;
     }
 }
 
@@ -198,7 +202,8 @@ async fn measure_once(
 fn rates(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> ObjectRates {
     let servers = results.iter().map(|(node, result)| {
         let response = result.clone().unwrap_or_default();
-        let (count, duration) = (response.objects, Duration::from_nanos(response.elapsed_ns));
+        let count = response.objects;
+        let duration = Duration::from_nanos(response.elapsed_ns);
         NodeObjectRates {
             endpoint: test.address(node),
             throughput_per_sec: per_second(count * size, duration),
@@ -216,7 +221,8 @@ fn rates(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> ObjectRate
 
 /// Deletes a bucket and all that is in it.
 async fn delete_bucket(test: &SpeedTestRunner, name: &str, bucket: BucketId) -> Result<(), String> {
-    let (cluster_state, store) = (&test.node.cluster_state, &test.node.store);
+    let cluster_state = &test.node.cluster_state;
+    let store = &test.node.store;
     let now = cluster_state.now();
     delete_objects(store, bucket, now)
         .await

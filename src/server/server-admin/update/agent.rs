@@ -37,7 +37,7 @@ impl Updater {
                     .result
                     .lock()
                     .as_ref()
-                    .is_none_or(|it| it.task != own.task)
+                    .is_none_or(|result| result.task != own.task)
                 && let Some(result) = self.perform(rollout, own).await
             {
                 let error = result.err();
@@ -53,7 +53,8 @@ impl Updater {
                     error,
                 });
             }
-            self.wait_for(|it| it.revision != state.revision).await;
+            self.wait_for(|latest| latest.revision != state.revision)
+                .await;
         }
     }
 
@@ -79,7 +80,7 @@ impl Updater {
         if !self.may_stop(own).await {
             return Ok(());
         }
-        let version = rollout.goal.target().map(|it| it.version.as_str());
+        let version = rollout.goal.target().map(|target| target.version.as_str());
         tracing::info!(
             kind = rollout.goal.name(),
             version,
@@ -93,13 +94,14 @@ impl Updater {
     /// Confirms the turn and its gates at the last moment. Another node may have failed since the
     /// turn began, and after a pause of this process, another node may have its turn.
     async fn may_stop(&self, own: &Participant) -> bool {
-        let (cluster_state, started) = (&self.node.cluster_state, Instant::now());
+        let cluster_state = &self.node.cluster_state;
+        let started = Instant::now();
         while started.elapsed() < GATE_TIMEOUT {
             if cluster_state.barrier().await.is_ok() {
                 let state = self.state();
                 let current = state.current.as_ref();
                 let Some(rollout) =
-                    current.filter(|it| it.turn() == Some((cluster_state.node(), own)))
+                    current.filter(|rollout| rollout.turn() == Some((cluster_state.node(), own)))
                 else {
                     return false;
                 };
@@ -121,7 +123,8 @@ impl Updater {
         if *self.process.trial_state.lock() != TrialState::Unverified {
             return result;
         }
-        let (store, program) = (self.binaries.clone(), self.process.program().to_owned());
+        let store = self.binaries.clone();
+        let program = self.process.program().to_owned();
         let install = move || binaries::install(&store.path(VERSION)?, &program);
         let reason = match result {
             Err(reason) => reason,
@@ -150,7 +153,8 @@ impl Updater {
             return Ok(());
         }
         loop {
-            let (drives, expected) = (self.local_drives(), own.drives);
+            let drives = self.local_drives();
+            let expected = own.drives;
             let result = if drives < expected {
                 Err(format!("only {drives} of {expected} drives are online"))
             } else {
@@ -164,7 +168,8 @@ impl Updater {
     }
 
     async fn wait_for_lease_handover(&self) -> Result<(), String> {
-        let (cluster_state, id) = (&self.node.cluster_state, self.node.cluster_state.node());
+        let cluster_state = &self.node.cluster_state;
+        let id = self.node.cluster_state.node();
         let has_leases = || {
             cluster_state
                 .view()
@@ -179,7 +184,7 @@ impl Updater {
 
     /// Disables the fallback once no update or rollback is unfinished.
     fn end_trial(&self, state: &RolloutState) {
-        let target = state.unfinished().and_then(|it| it.goal.target());
+        let target = state.unfinished().and_then(|rollout| rollout.goal.target());
         let mut trial = self.process.trial_state.lock();
         if *trial == TrialState::Passed && target.is_none() {
             self.process.notify(&Message::TrialEnded);
@@ -192,9 +197,10 @@ impl Updater {
         if state.is_initial() || *self.process.trial_state.lock() != TrialState::None {
             return;
         }
-        let (store, mut keep) = (self.binaries.clone(), state.previous_versions.clone());
-        let target = state.unfinished().and_then(|it| it.goal.target());
-        keep.extend(target.map(|it| it.version.clone()));
+        let store = self.binaries.clone();
+        let mut keep = state.previous_versions.clone();
+        let target = state.unfinished().and_then(|rollout| rollout.goal.target());
+        keep.extend(target.map(|target| target.version.clone()));
         keep.push(VERSION.to_owned());
         if let Err(error) = run_blocking(move || store.prune(&keep)).await {
             let path = self.binaries.root().display();

@@ -37,9 +37,10 @@ impl BinaryStore {
 
     /// Returns the path of a version's binary, which may not exist.
     pub(crate) fn path(&self, version: &str) -> io::Result<PathBuf> {
-        match release::is_version(version) {
-            true => Ok(self.0.join(version).join("sarsen")),
-            false => Err(io::Error::other(format!("{version:?} is not a version"))),
+        if release::is_version(version) {
+            Ok(self.0.join(version).join("sarsen"))
+        } else {
+            Err(io::Error::other(format!("{version:?} is not a version")))
         }
     }
 
@@ -55,7 +56,8 @@ impl BinaryStore {
         let free = space.f_bavail.saturating_mul(space.f_frsize);
         let needed = size.saturating_add(FREE_SPACE_MIN);
         if size > 0 && free < needed {
-            let (free, needed) = (free >> 20, needed.div_ceil(1 << 20));
+            let free = free >> 20;
+            let needed = needed.div_ceil(1 << 20);
             return Err(io::Error::other(format!(
                 "not enough disk space: {needed} MiB are needed and {free} MiB are free"
             )));
@@ -65,10 +67,11 @@ impl BinaryStore {
 
     /// Stores the binary of this process, and returns its path.
     pub(crate) fn retain_running(&self, program: &Path) -> io::Result<PathBuf> {
-        let (path, running) = (self.path(release::VERSION)?, fs::metadata(RUNNING_BINARY)?);
+        let path = self.path(release::VERSION)?;
+        let running = fs::metadata(RUNNING_BINARY)?;
         let is_running = |path: &Path| {
             fs::metadata(path)
-                .is_ok_and(|it| (it.dev(), it.ino()) == (running.dev(), running.ino()))
+                .is_ok_and(|file| (file.dev(), file.ino()) == (running.dev(), running.ino()))
         };
         if is_running(&path) {
             return Ok(path);

@@ -25,28 +25,26 @@ pub(crate) struct CatchUpTracker {
 impl CatchUpTracker {
     /// Returns whether the node has caught up, and otherwise expedites the scan that is needed.
     pub(crate) fn check(&mut self, node: &LocalNode, is_healed: bool) -> bool {
-        let (state, stats, healer) = (
-            node.cluster_state.view(),
-            &node.maintenance,
-            node.store.healer(),
-        );
+        let state = node.cluster_state.view();
+        let stats = &node.maintenance;
+        let healer = node.store.healer();
         let rollout = state
             .rollouts
             .current
             .as_ref()
-            .filter(|it| it.status == Status::Running);
+            .filter(|rollout| rollout.status == Status::Running);
         let count = |rollout: &Rollout, phase| {
             rollout
                 .nodes
                 .values()
-                .filter(|it| it.phase == phase)
+                .filter(|node| node.phase == phase)
                 .count()
         };
         let offline = node.store.offline_drive_count();
-        let progress = rollout.map(|it| {
+        let progress = rollout.map(|rollout| {
             (
-                it.id,
-                count(it, Phase::Verifying) + count(it, Phase::Done),
+                rollout.id,
+                count(rollout, Phase::Verifying) + count(rollout, Phase::Done),
                 offline,
             )
         });

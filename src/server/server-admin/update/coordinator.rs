@@ -16,7 +16,8 @@ const CLEANUP_RETRY_DELAY: Duration = Duration::from_secs(2);
 impl Updater {
     /// Never returns.
     pub(crate) async fn run_coordinator(&self) {
-        let (cluster_state, bucket) = (&self.node.cluster_state, self.probe_bucket());
+        let cluster_state = &self.node.cluster_state;
+        let bucket = self.probe_bucket();
         let has_probe_bucket = || cluster_state.view().buckets.contains_key(&bucket);
         // Longer than a shutdown and a trial, so that a node's own reason for failing comes first.
         let shutdown = self.config.limits.shutdown_timeout.saturating_mul(3);
@@ -26,8 +27,8 @@ impl Updater {
         let mut cleanup_at = Instant::now();
         let mut cleanup_backoff = Backoff::new(CLEANUP_RETRY_DELAY, Duration::MAX);
         loop {
-            self.wait_for(|it| {
-                it.current.as_ref().is_some_and(Rollout::is_in_progress) || has_probe_bucket()
+            self.wait_for(|state| {
+                state.current.as_ref().is_some_and(Rollout::is_in_progress) || has_probe_bucket()
             })
             .await;
             sleep(POLL_INTERVAL).await;
@@ -35,7 +36,10 @@ impl Updater {
                 continue;
             }
             let state = self.state();
-            let rollout = state.current.as_ref().filter(|it| it.is_in_progress());
+            let rollout = state
+                .current
+                .as_ref()
+                .filter(|rollout| rollout.is_in_progress());
             if rollout.and_then(Rollout::turn).is_none()
                 && has_probe_bucket()
                 && cleanup_at <= Instant::now()
@@ -73,9 +77,11 @@ impl Updater {
         if let Err(error) = self.commit(next).await {
             return tracing::debug!(%error, "failed to advance the rollout; will retry");
         }
-        let (kind, status) = (rollout.goal.name(), rollout.status_name());
+        let kind = rollout.goal.name();
+        let status = rollout.status_name();
         if let Some((id, node)) = rollout.turn() {
-            let (peer, phase) = (observation.address(id), node.phase.name());
+            let peer = observation.address(id);
+            let phase = node.phase.name();
             tracing::info!(kind, peer, phase, "rollout advanced");
         } else if rollout.status == Status::Halted {
             tracing::error!(

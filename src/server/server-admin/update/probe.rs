@@ -105,7 +105,8 @@ impl Updater {
             .uri(path)
             .header(HOST, "localhost");
         let mut request = request.body(Full::new(body))?;
-        let (headers, now) = (request.headers_mut(), self.node.cluster_state.now());
+        let headers = request.headers_mut();
+        let now = self.node.cluster_state.now();
         Signer::new(access_key, SecretKey::new(&root.secret_key), "us-east-1").sign(
             method,
             path,

@@ -196,13 +196,13 @@ impl Process {
                         .map_err(io::Error::other)?;
                     bound
                         .into_iter()
-                        .map(|it| it.into_std())
+                        .map(|listener| listener.into_std())
                         .collect::<io::Result<_>>()?
                 }
             };
             let listeners = sockets
                 .iter()
-                .map(|it| it.try_clone()?.try_into())
+                .map(|socket| socket.try_clone()?.try_into())
                 .collect();
             self.sockets
                 .lock()
@@ -262,7 +262,7 @@ impl Process {
         for (purpose, (address, listeners)) in &*self.sockets.lock() {
             listeners
                 .iter()
-                .try_for_each(|it| fcntl_setfd(it, FdFlags::empty()))?;
+                .try_for_each(|listener| fcntl_setfd(listener, FdFlags::empty()))?;
             let descriptors = listeners.iter().map(AsRawFd::as_raw_fd).collect();
             sockets.insert(purpose.clone(), (address.clone(), descriptors));
         }

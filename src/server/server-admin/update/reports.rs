@@ -18,7 +18,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 impl Updater {
     /// Describes this node, and whether it could serve without the node that the request names.
     pub(crate) fn report(&self, request: RolloutReportRequest) -> RolloutReport {
-        let (node, result) = (&self.node, self.result.lock().clone());
+        let node = &self.node;
+        let result = self.result.lock().clone();
         let can_spare = |next| {
             let health = node.health_for(next);
             (
@@ -39,8 +40,8 @@ impl Updater {
             is_stopping: *node.draining.borrow(),
             is_on_trial: *self.process.trial_state.lock() != TrialState::None,
             fallback_reason: self.process.fallback_reason().map(str::to_owned),
-            finished_task: result.as_ref().map(|it| it.task),
-            task_error: result.and_then(|it| it.error),
+            finished_task: result.as_ref().map(|result| result.task),
+            task_error: result.and_then(|result| result.error),
             local_drives: self.local_drives(),
             online_drives: online_drives as u64,
             is_caught_up: self.catch_up.lock().check(node, is_healed),
@@ -51,14 +52,15 @@ impl Updater {
 
     /// Returns the number of this node's online drives in pools that all nodes have configured.
     pub(crate) fn local_drives(&self) -> u64 {
-        let (topology, store) = (&self.node.topology, &self.node.store);
+        let topology = &self.node.topology;
+        let store = &self.node.store;
         let sets = topology
             .sets
             .iter()
             .filter(|set| store.is_pool_in_use(set.id.0));
         let drives = sets.flat_map(|set| &set.drives);
         drives
-            .filter(|it| it.node() == topology.node_id && is_online(it))
+            .filter(|drive| drive.node() == topology.node_id && is_online(drive))
             .count() as u64
     }
 
@@ -81,14 +83,21 @@ impl Updater {
 
     /// Queries all live nodes.
     pub(crate) async fn observe(&self, state: &RolloutState) -> Observation {
-        let (leader, own_id) = (self.leader(), self.node.cluster_state.node());
-        let rollout = state.current.as_ref().filter(|it| it.is_in_progress());
+        let leader = self.leader();
+        let own_id = self.node.cluster_state.node();
+        let rollout = state
+            .current
+            .as_ref()
+            .filter(|rollout| rollout.is_in_progress());
         let request = RolloutReportRequest {
-            next_node: rollout.and_then(|it| it.next_node(leader)),
+            next_node: rollout.and_then(|rollout| rollout.next_node(leader)),
         };
         let client = self.node.admin_client.as_ref();
-        let peers = client.into_iter().flat_map(|it| it.live_peers());
-        let live: BTreeSet<u64> = peers.map(|it| it.node.as_u64()).chain([own_id]).collect();
+        let peers = client.into_iter().flat_map(|client| client.live_peers());
+        let live: BTreeSet<u64> = peers
+            .map(|peer| peer.node.as_u64())
+            .chain([own_id])
+            .collect();
         let observe = |(id, address): (u64, String)| {
             let is_alive = live.contains(&id);
             async move {

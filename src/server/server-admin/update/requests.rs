@@ -102,8 +102,10 @@ impl Updater {
         let (target, upload) = self.resolve(source.unwrap_or(retained)).await?;
         let is_updating = |state: &RolloutState| {
             let current = state.current.as_ref();
-            current.is_some_and(|it| {
-                matches!(it.goal, Goal::Update(_)) && it.is_staged && it.is_in_progress()
+            current.is_some_and(|rollout| {
+                matches!(rollout.goal, Goal::Update(_))
+                    && rollout.is_staged
+                    && rollout.is_in_progress()
             })
         };
         if is_updating(&state) && !options.dry_run {
@@ -152,7 +154,8 @@ impl Updater {
                 version: version.clone(),
                 binary: bytes.slice_ref(binary),
             };
-            let (text, signature) = (bundle.manifest.to_owned(), bundle.signature.to_owned());
+            let text = bundle.manifest.to_owned();
+            let signature = bundle.signature.to_owned();
             Ok((
                 Target {
                     version,
@@ -202,8 +205,10 @@ impl Updater {
                 let current = state
                     .current
                     .as_ref()
-                    .filter(|it| it.id == id && !it.is_staged);
-                current.is_some_and(|it| matches!(it.status, Status::Staging | Status::Paused))
+                    .filter(|rollout| rollout.id == id && !rollout.is_staged);
+                current.is_some_and(|rollout| {
+                    matches!(rollout.status, Status::Staging | Status::Paused)
+                })
             };
             this.wait_for(|state| !is_staging(state)).await;
             drop(upload);
@@ -244,7 +249,7 @@ impl Updater {
             .node
             .admin_client
             .as_ref()
-            .map(|it| it.members().format_levels());
+            .map(|client| client.members().format_levels());
         let raised =
             cluster_state.raise_format_level(FormatLevel::NEWEST, levels.unwrap_or_default());
         raised.await.map_err(|error| match &error {

@@ -74,7 +74,8 @@ impl Updater {
             }
         }
         self.check(&binary, Some(&target.version)).await?;
-        let (store, program) = (self.binaries.clone(), self.process.program().to_owned());
+        let store = self.binaries.clone();
+        let program = self.process.program().to_owned();
         let fallback = run_blocking(move || store.retain_running(&program))
             .await
             .map_err(failed)?;
@@ -136,7 +137,8 @@ impl Updater {
         }
         let level = self.node.cluster_state.view().format_level.0;
         if !format_levels.contains(&level) {
-            let (oldest, newest) = (format_levels.start(), format_levels.end());
+            let oldest = format_levels.start();
+            let newest = format_levels.end();
             return Err(format!(
                 "version {version} supports format levels {oldest} to {newest}, but the cluster \
                  is at level {level}"
@@ -201,9 +203,15 @@ impl Updater {
         if matches_manifest(&path, manifest).await {
             return Ok(path);
         }
-        let (store, version, size) = (store.clone(), manifest.build.version.clone(), manifest.size);
+        let store = store.clone();
+        let version = manifest.build.version.clone();
+        let size = manifest.size;
         let partial = run_blocking(move || store.reserve(&version, size)).await?;
-        let peers = self.node.admin_client.iter().flat_map(|it| it.live_peers());
+        let peers = self
+            .node
+            .admin_client
+            .iter()
+            .flat_map(|client| client.live_peers());
         let sources: Vec<_> = [None]
             .into_iter()
             .chain(peers.map(|peer| Some(peer.node)))
@@ -231,14 +239,18 @@ impl Updater {
         manifest: &Manifest,
         path: &Path,
     ) -> io::Result<()> {
-        let (mut file, mut offset) = (File::create(path)?, 0);
+        let mut file = File::create(path)?;
+        let mut offset = 0;
         while offset < manifest.size {
             let request = ReadBinaryRequest {
                 version: manifest.build.version.clone(),
                 offset,
             };
             let chunk = match peer.zip(self.node.admin_client.as_ref()) {
-                Some((peer, client)) => client.call(peer, request).await.map(|it| it.data),
+                Some((peer, client)) => client
+                    .call(peer, request)
+                    .await
+                    .map(|response| response.data),
                 None => self.read_binary(request).await,
             };
             let Some(chunk) = chunk.ok().filter(|chunk| !chunk.is_empty()) else {
@@ -252,8 +264,9 @@ impl Updater {
 
     /// Offers a binary to all nodes until the returned handle is dropped.
     pub(crate) fn offer(&self, upload: Upload) -> Arc<Upload> {
-        let (upload, mut uploads) = (Arc::new(upload), self.uploads.lock());
-        uploads.retain(|it| it.strong_count() > 0);
+        let upload = Arc::new(upload);
+        let mut uploads = self.uploads.lock();
+        uploads.retain(|upload| upload.strong_count() > 0);
         uploads.push(Arc::downgrade(&upload));
         upload
     }
@@ -273,7 +286,7 @@ impl Updater {
             .lock()
             .iter()
             .filter_map(Weak::upgrade)
-            .find(|it| it.version == version);
+            .find(|upload| upload.version == version);
         let path = self.binaries.path(&version);
         let read = move || {
             if let Some(Upload { binary, .. }) = upload.as_deref() {
@@ -282,7 +295,8 @@ impl Updater {
                     .min(usize::try_from(offset).unwrap_or(usize::MAX));
                 return Ok(binary.slice(start..binary.len().min(start + CHUNK_LEN)));
             }
-            let (mut file, mut chunk) = (File::open(path?)?, Vec::with_capacity(CHUNK_LEN));
+            let mut file = File::open(path?)?;
+            let mut chunk = Vec::with_capacity(CHUNK_LEN);
             file.seek(SeekFrom::Start(offset))?;
             file.take(CHUNK_LEN as u64).read_to_end(&mut chunk)?;
             Ok(chunk.into())
@@ -292,7 +306,8 @@ impl Updater {
 }
 
 async fn matches_manifest(path: &Path, manifest: &Manifest) -> bool {
-    let (path, manifest) = (path.to_owned(), manifest.clone());
+    let path = path.to_owned();
+    let manifest = manifest.clone();
     let check = move || Ok(manifest.check_binary(File::open(path)?).is_ok());
     run_blocking(check).await.unwrap_or(false)
 }

@@ -23,23 +23,25 @@ const LATEST_RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Updater {
     pub(crate) async fn status(&self) -> UpdateStatus {
-        let (state, level) = (self.state(), self.node.cluster_state.view().format_level);
-        let (observation, rollout) = (self.observe(&state).await, state.current.as_ref());
+        let state = self.state();
+        let level = self.node.cluster_state.view().format_level;
+        let observation = self.observe(&state).await;
+        let rollout = state.current.as_ref();
         let describe_node = |(id, node): (&u64, &ObservedNode)| {
-            let (report, own) = (
-                node.report.as_ref(),
-                rollout.and_then(|it| it.nodes.get(id)),
-            );
+            let report = node.report.as_ref();
+            let own = rollout.and_then(|rollout| rollout.nodes.get(id));
             NodeUpdateStatus {
                 address: node.address.clone(),
                 online: report.is_some(),
-                version: report.map(|it| it.version.clone()).unwrap_or_default(),
-                from_version: own.map(|it| it.from_version.clone()).unwrap_or_default(),
+                version: report
+                    .map(|report| report.version.clone())
+                    .unwrap_or_default(),
+                from_version: own.map(|own| own.from_version.clone()).unwrap_or_default(),
                 leader: observation.leader == Some(*id),
                 drained: state.drained.contains(id),
-                external: report.is_some_and(|it| it.is_external),
-                phase: own.map_or("", |it| it.phase.name()).to_owned(),
-                error: own.and_then(|it| it.error.clone()),
+                external: report.is_some_and(|report| report.is_external),
+                phase: own.map_or("", |own| own.phase.name()).to_owned(),
+                error: own.and_then(|own| own.error.clone()),
             }
         };
         let is_unfinalized = level < FormatLevel::NEWEST || !state.previous_versions.is_empty();
@@ -55,7 +57,7 @@ impl Updater {
                 kind: rollout.goal.name().to_owned(),
                 state: rollout.status_name().to_owned(),
                 in_progress: rollout.is_in_progress(),
-                version: rollout.goal.target().map(|it| it.version.clone()),
+                version: rollout.goal.target().map(|target| target.version.clone()),
                 dry_run: rollout.dry_run,
                 started_at: iso8601(Timestamp::from_millis(rollout.started_ms)),
                 message: describe(rollout, &observation),
@@ -66,7 +68,8 @@ impl Updater {
 
     /// Returns the conditions that `admin info` reports, one line each.
     pub fn warnings(&self) -> Vec<String> {
-        let (state, addresses) = (self.node.cluster_state.view(), self.addresses());
+        let state = self.node.cluster_state.view();
+        let addresses = self.addresses();
         let drained = state
             .rollouts
             .drained
@@ -77,7 +80,8 @@ impl Updater {
         });
         let mut warnings: Vec<String> = drained.collect();
         if let Some(rollout) = state.rollouts.unfinished() {
-            let (kind, status) = (rollout.goal.name(), rollout.status_name());
+            let kind = rollout.goal.name();
+            let status = rollout.status_name();
             warnings.push(format!(
                 "a rolling {kind} is {status}; see `sarsen admin update status`"
             ));
@@ -111,7 +115,8 @@ impl Updater {
     async fn query_version(&self, url: &str) -> io::Result<String> {
         let header = timeout(LATEST_RELEASE_TIMEOUT, self.download(url, HEADER_LEN_MAX)).await??;
         let keys = &self.config.update.keys;
-        let manifest = Bundle::parse(&header).and_then(|it| keys.verify(it.manifest, it.signature));
+        let manifest = Bundle::parse(&header)
+            .and_then(|bundle| keys.verify(bundle.manifest, bundle.signature));
         Ok(manifest.map_err(io::Error::other)?.build.version)
     }
 
@@ -131,15 +136,15 @@ impl Updater {
 
 /// Returns what a rollout is waiting for, or why it has ended.
 pub(crate) fn describe(rollout: &Rollout, observation: &Observation) -> String {
-    let version = rollout.goal.target().map_or("", |it| &it.version);
+    let version = rollout.goal.target().map_or("", |target| &target.version);
     match (rollout.status, rollout.turn()) {
         (Status::Halted, _) => {
             let errors = rollout.nodes.iter();
-            let errors = errors.filter_map(|(id, it)| {
+            let errors = errors.filter_map(|(id, node)| {
                 Some(format!(
                     "{}: {}",
                     observation.address(*id),
-                    it.error.as_ref()?
+                    node.error.as_ref()?
                 ))
             });
             let note = (!rollout.is_staged)
@@ -157,10 +162,15 @@ pub(crate) fn describe(rollout: &Rollout, observation: &Observation) -> String {
         ),
         (Status::Running, None) => rollout
             .blocker(observation)
-            .map(|it| it.to_string())
+            .map(|blocker| blocker.to_string())
             .unwrap_or_default(),
         (Status::Done, _) => match rollout.goal {
-            Goal::Update(_) if rollout.nodes.values().all(|it| it.from_version == version) => {
+            Goal::Update(_)
+                if rollout
+                    .nodes
+                    .values()
+                    .all(|node| node.from_version == version) =>
+            {
                 format!("all nodes already run version {version}")
             }
             Goal::Drain(id) => format!(

@@ -37,7 +37,8 @@ impl CertificateAuthority {
     ///
     /// Fails if the key or certificate cannot be generated or written.
     pub fn create(directory: &Path, now: SystemTime) -> Result<Self, Error> {
-        let (files, key) = (Self::files(directory), KeyPair::generate()?);
+        let files = Self::files(directory);
+        let key = KeyPair::generate()?;
         let mut params = ca_params(&key);
         params.not_before = (now - CLOCK_SKEW_ALLOWANCE).into();
         params.not_after = (now + CA_VALIDITY).into();

@@ -104,7 +104,8 @@ impl fmt::Display for CertInfo {
         if !self.names().is_empty() {
             writeln!(f, "  Names:   {}", self.names().join(", "))?;
         }
-        let (from, until) = (format_date(self.not_before), format_date(self.not_after));
+        let from = format_date(self.not_before);
+        let until = format_date(self.not_after);
         writeln!(f, "  Valid:   {from} to {until}")?;
         let fingerprint = Sha256::digest(&self.certificate)
             .0

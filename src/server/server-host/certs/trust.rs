@@ -53,7 +53,8 @@ pub fn client_verifier(ca_paths: &[PathBuf]) -> Result<Arc<dyn ClientCertVerifie
     if ca_paths.is_empty() {
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
-    let (roots, provider) = (Arc::new(roots(ca_paths)), Arc::new(default_provider()));
+    let roots = Arc::new(roots(ca_paths));
+    let provider = Arc::new(default_provider());
     let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider);
     let verifier = verifier.allow_unauthenticated().build();
     verifier.map_err(|reason| Error::ClientVerifier {
@@ -72,7 +73,8 @@ pub fn verify(
     ca_paths: &[PathBuf],
     at: SystemTime,
 ) -> Result<(), rustls::Error> {
-    let (first, rest) = (&details.certificate, &details.intermediates);
+    let first = &details.certificate;
+    let rest = &details.intermediates;
     let at = UnixTime::since_unix_epoch(at.duration_since(UNIX_EPOCH).unwrap_or_default());
     match details.purpose {
         Purpose::Server(_) => {

@@ -119,9 +119,10 @@ pub(super) async fn negotiate(
             let stream = stream.inspect_err(|error| handler.on_handshake_error(from, error))?;
             let has_certificate = stream.get_ref().1.peer_certificates().is_some();
             let future = handler.serve(stream, Arc::clone(connection));
-            Ok(match has_certificate {
-                true => ConnectionKind::Node(future),
-                false => ConnectionKind::UnverifiedPeer(future),
+            Ok(if has_certificate {
+                ConnectionKind::Node(future)
+            } else {
+                ConnectionKind::UnverifiedPeer(future)
             })
         }
         None => {

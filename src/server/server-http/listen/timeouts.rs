@@ -85,9 +85,10 @@ impl Activity {
     /// Returns how long the client may read nothing. A client that does not read a small response
     /// only ties up memory, so it gets the idle timeout.
     fn stall_timeout(&self, timeouts: Timeouts) -> Duration {
-        match self.large_response.load(Ordering::Relaxed) {
-            true => timeouts.stall,
-            false => timeouts.idle,
+        if self.large_response.load(Ordering::Relaxed) {
+            timeouts.stall
+        } else {
+            timeouts.idle
         }
     }
 

@@ -82,7 +82,8 @@ impl Renewer {
         self.challenges.clear();
         // Validate before replacing: the current certificate may be valid for weeks, and an invalid
         // one would prevent startup.
-        let (pem, candidate) = (pem??, CertPair::in_file(self.directory.join("offered.pem")));
+        let pem = pem??;
+        let candidate = CertPair::in_file(self.directory.join("offered.pem"));
         write_atomic(&candidate.certificate, &pem, FileMode::Private)?;
         let read = candidate.read(None);
         let _ = std::fs::remove_file(&candidate.certificate);

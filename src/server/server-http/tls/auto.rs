@@ -69,7 +69,8 @@ pub(crate) fn ensure(directory: &Path, names: &[String], now: SystemTime) -> Res
     {
         return Ok(());
     }
-    let (key, purpose) = (KeyPair::generate()?, Purpose::Server(names.to_vec()));
+    let key = KeyPair::generate()?;
+    let purpose = Purpose::Server(names.to_vec());
     let pem = ca.sign(&key, &purpose, now, LEAF_VALIDITY)? + &key.serialize_pem();
     write_atomic(&leaf.certificate, pem, FileMode::Private)
 }
@@ -125,7 +126,7 @@ mod tests {
         std::thread::scope(|scope| {
             let results = [(); 8].map(|()| scope.spawn(start));
             let results = results.map(|thread| thread.join().unwrap());
-            assert!(results.iter().all(|one| *one == results[0]));
+            assert!(results.iter().all(|result| *result == results[0]));
         });
     }
 

@@ -81,7 +81,8 @@ fn sign(
     purpose: &Purpose,
     password: Option<&Secret>,
 ) -> Result<String, Error> {
-    let (now, validity) = (SystemTime::now(), DAY * signing.days.into());
+    let now = SystemTime::now();
+    let validity = DAY * signing.days.into();
     let path = CertificateAuthority::files(&signing.ca).certificate;
     let expiry = CertInfo::read(&path)?.not_after;
     if expiry < now + validity {
@@ -101,7 +102,8 @@ fn check(
     names: &[String],
     days: u16,
 ) -> Result<String, Error> {
-    let (mut report, mut missing) = (String::new(), names.to_vec());
+    let mut report = String::new();
+    let mut missing = names.to_vec();
     for pair in pairs(directory)? {
         let (_, details) = pair.read(certs.password.as_ref())?;
         let status = check_validity(&details, &certs.ca_paths, days);
@@ -117,7 +119,8 @@ fn check(
 
 /// Checks that a peer would accept the certificate for the next `days` days.
 fn check_validity(details: &CertInfo, ca_paths: &[PathBuf], days: u16) -> Result<String, String> {
-    let (now, expiry) = (SystemTime::now(), format_date(details.not_after));
+    let now = SystemTime::now();
+    let expiry = format_date(details.not_after);
     if now < details.not_before {
         Err(format!(
             "not valid before {}",

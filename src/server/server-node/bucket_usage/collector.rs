@@ -72,7 +72,9 @@ impl Collector {
         nodes = versions.keys().copied().collect();
         let versions = versions.into_iter();
         let inputs = RoundInputs {
-            versions: versions.map(|(node, it)| (node, it.version)).collect(),
+            versions: versions
+                .map(|(node, response)| (node, response.version))
+                .collect(),
             buckets,
             sets,
         };
@@ -81,7 +83,8 @@ impl Collector {
             sender.send_modify(|snapshot| snapshot.until = Some(started));
             return Some(());
         }
-        let (mut totals, mut lag) = (BTreeMap::new(), Duration::ZERO);
+        let mut totals = BTreeMap::new();
+        let mut lag = Duration::ZERO;
         let mut lowest_parity = BTreeMap::new();
         let page_len = (COUNTERS_PER_RESPONSE / inputs.sets.len().max(1)).max(1);
         for page in inputs.buckets.chunks(page_len) {
@@ -130,7 +133,8 @@ impl Collector {
 fn merge_reports(set_id: SetId, responses: &Responses) -> Option<SetUsage> {
     let (pool, set) = set_id;
     let reports = responses.values().flat_map(|response| &response.sets);
-    let reports = reports.filter(|it| (it.pool, it.set) == (u32::from(pool), u32::from(set)));
+    let reports =
+        reports.filter(|report| (report.pool, report.set) == (u32::from(pool), u32::from(set)));
     SetUsage::merge(&reports.map(SetUsage::from_proto).collect::<Vec<_>>())
 }
 
@@ -201,14 +205,17 @@ pub fn run_collector(
     sender: watch::Sender<UsageSnapshot>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut collector, mut is_first_round) = (Collector::default(), true);
-        let (mut saved_at, mut saved_ms) = (Instant::now(), 0);
+        let mut collector = Collector::default();
+        let mut is_first_round = true;
+        let mut saved_at = Instant::now();
+        let mut saved_ms = 0;
         loop {
-            let (state, mut pause) = (cluster_state.view(), ROUND_INTERVAL);
+            let state = cluster_state.view();
+            let mut pause = ROUND_INTERVAL;
             if (admin_client.is_none() || cluster_state.is_leader())
                 && let Some(sets) = sets_in_use(&topology, &state.pools)
             {
-                let buckets = state.buckets.values().map(|it| it.id().as_u64());
+                let buckets = state.buckets.values().map(|bucket| bucket.id().as_u64());
                 let mut buckets: Vec<u64> = buckets.collect();
                 buckets.sort_unstable();
                 pause += PAUSE_PER_BUCKET * u32::try_from(buckets.len()).unwrap_or(u32::MAX);
@@ -230,7 +237,8 @@ pub fn run_collector(
                 && saved_at.elapsed() >= CHECKPOINT_INTERVAL
                 && let Ok(text) = serde_json::to_vec(&snapshot)
             {
-                (saved_at, saved_ms) = (Instant::now(), snapshot.counted_ms);
+                saved_at = Instant::now();
+                saved_ms = snapshot.counted_ms;
                 store.save_checkpoint(CHECKPOINT_KEY, text).await;
             }
             sleep(pause).await;
@@ -328,7 +336,8 @@ mod tests {
 
     #[tokio::test]
     async fn reads_no_counters_while_nothing_changes() {
-        let (mut leader, reports) = (Leader::new(), [(0, 4, 0, 10), (1, 4, 0, 20)]);
+        let mut leader = Leader::new();
+        let reports = [(0, 4, 0, 10), (1, 4, 0, 20)];
         leader.round(1, &reports).await;
         let until = leader.until();
         sleep(Duration::from_millis(2)).await;

@@ -36,7 +36,9 @@ impl SetUsage {
         Self {
             drives: 1,
             lag: usage.lag,
-            buckets: buckets.map(|(id, it)| (id.as_u64(), it)).collect(),
+            buckets: buckets
+                .map(|(id, counters)| (id.as_u64(), counters))
+                .collect(),
         }
     }
 
@@ -53,7 +55,7 @@ impl SetUsage {
         };
         let ids: BTreeSet<&u64> = ids.collect();
         Some(Self {
-            drives: (reports.iter().map(|it| it.drives)).fold(0, u32::saturating_add),
+            drives: (reports.iter().map(|report| report.drives)).fold(0, u32::saturating_add),
             lag: median(reports, |report| report.lag)?,
             buckets: ids.into_iter().filter_map(counters).collect(),
         })
@@ -67,7 +69,9 @@ impl SetUsage {
             set: set.into(),
             drives: self.drives,
             lag_ns: u64::try_from(self.lag.as_nanos()).unwrap_or(u64::MAX),
-            buckets: buckets.map(|(id, it)| (id, to_totals(it))).collect(),
+            buckets: buckets
+                .map(|(id, counters)| (id, to_totals(counters)))
+                .collect(),
         }
     }
 
@@ -76,17 +80,22 @@ impl SetUsage {
         Self {
             drives: usage.drives,
             lag: Duration::from_nanos(usage.lag_ns),
-            buckets: buckets.map(|(id, it)| (*id, to_counters(it))).collect(),
+            buckets: buckets
+                .map(|(id, totals)| (*id, to_counters(totals)))
+                .collect(),
         }
     }
 }
 
 /// Returns the median of `value`, weighted by drives. A tie gives the higher value.
 fn median<T: Ord>(reports: &[SetUsage], value: impl Fn(&SetUsage) -> T) -> Option<T> {
-    let weighted = reports.iter().map(|it| (value(it), u64::from(it.drives)));
+    let weighted = reports
+        .iter()
+        .map(|report| (value(report), u64::from(report.drives)));
     let mut weighted: Vec<_> = weighted.collect();
     weighted.sort_unstable();
-    let (total, mut seen) = (weighted.iter().map(|it| it.1).sum::<u64>(), 0);
+    let total = weighted.iter().map(|entry| entry.1).sum::<u64>();
+    let mut seen = 0;
     weighted.into_iter().find_map(|(value, drives)| {
         seen += drives;
         (2 * seen > total).then_some(value)

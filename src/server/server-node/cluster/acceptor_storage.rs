@@ -57,7 +57,8 @@ impl AcceptorStorage {
     pub(crate) fn open(directories: Vec<PathBuf>, total: usize, key: &JoinKey) -> io::Result<Self> {
         let cipher = StateCipher::new(&ClusterSecret::from_bytes(*key.subkey(ENCRYPTION_LABEL)));
         let key_id = *key.subkey(KEY_ID_LABEL);
-        let (mut state, quorum) = (StoredState::default(), total / 2 + 1);
+        let mut state = StoredState::default();
+        let quorum = total / 2 + 1;
         let mut intact = directories.len();
         for directory in &directories {
             let file = BootstrapFile::AcceptorState
@@ -166,7 +167,8 @@ mod tests {
 
     #[test]
     fn promise_requires_and_survives_any_majority_of_directories() {
-        let (dir, key) = (tempfile::tempdir().unwrap(), JoinKey::derive("a", "b"));
+        let dir = tempfile::tempdir().unwrap();
+        let key = JoinKey::derive("a", "b");
         let paths: Vec<PathBuf> = (0..3)
             .map(|index| dir.path().join(index.to_string()))
             .collect();

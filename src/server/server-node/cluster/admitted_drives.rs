@@ -41,11 +41,10 @@ pub(crate) fn follow(
     host: &Arc<RpcServer>,
     peers: &Arc<Peers>,
 ) -> impl Future<Output = ()> + use<> {
-    let (topology, cluster_state) = (
-        Arc::clone(&publisher.topology),
-        Arc::clone(&publisher.cluster_state),
-    );
-    let (host, peers) = (Arc::clone(host), Arc::clone(peers));
+    let topology = Arc::clone(&publisher.topology);
+    let cluster_state = Arc::clone(&publisher.cluster_state);
+    let host = Arc::clone(host);
+    let peers = Arc::clone(peers);
     let mut changes = cluster_state.watch_applied();
     apply(&topology, &cluster_state, &host, &peers);
     async move {

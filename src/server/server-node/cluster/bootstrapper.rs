@@ -247,7 +247,8 @@ impl Bootstrapper {
             return Ok(true);
         }
         let request = self.encode_request(JoinRequest::ConfirmJoin(message.token));
-        let (address, keys) = (&message.address, std::slice::from_ref(key));
+        let address = &message.address;
+        let keys = std::slice::from_ref(key);
         let callback = rpc::join::call(JOIN_ALPN, address, keys, &request, CALLBACK_TIMEOUT);
         let Ok(Ok(response)) = timeout(CALLBACK_TIMEOUT, callback).await else {
             return Err(Denial::Unreachable);
@@ -264,9 +265,10 @@ impl Bootstrapper {
         if blake3::Hash::from_bytes(token) != self.token {
             return JoinResponse::Unknown;
         }
-        match self.is_joining.load(Ordering::Acquire) {
-            true => JoinResponse::Joining,
-            false => JoinResponse::Joined,
+        if self.is_joining.load(Ordering::Acquire) {
+            JoinResponse::Joining
+        } else {
+            JoinResponse::Joined
         }
     }
 
@@ -337,7 +339,8 @@ impl Bootstrapper {
         let mut log_timer = WaitLogTimer::new();
         self.is_joining.store(true, Ordering::Release);
         loop {
-            let (mut peer_deployments, mut denials) = (BTreeMap::new(), Vec::new());
+            let mut peer_deployments = BTreeMap::new();
+            let mut denials = Vec::new();
             let on_response = |node: NodeId, response: JoinResponse| {
                 if let JoinResponse::Denied(denial, _) = response {
                     denials.push((node, denial));
@@ -445,7 +448,7 @@ impl Bootstrapper {
             if let PaxosRequest::Accept(_, decision) = &request
                 && peer_deployments
                     .values()
-                    .any(|it| *it != decision.deployment())
+                    .any(|deployment| *deployment != decision.deployment())
             {
                 return Ok(None);
             }
@@ -489,7 +492,8 @@ impl Bootstrapper {
             })
             .collect();
         let peers = pending.len();
-        let (mut responded, mut differences) = (BTreeSet::new(), Vec::new());
+        let mut responded = BTreeSet::new();
+        let mut differences = Vec::new();
         let mut inconclusive = BTreeSet::new();
         while let Some((node, response)) = pending.next().await {
             let response = match response {
@@ -524,9 +528,9 @@ impl Bootstrapper {
                     let peer = self.nodes.get(&node);
                     tracing::error!(peer, %reason, "peer's drive list or clock does not match this node's");
                     differences.extend(other.difference(&local));
-                    other
-                        .deployment
-                        .and_then(|it| on_response(node, JoinResponse::MemberOf(it)))
+                    other.deployment.and_then(|deployment| {
+                        on_response(node, JoinResponse::MemberOf(deployment))
+                    })
                 }
                 response => on_response(node, response),
             };

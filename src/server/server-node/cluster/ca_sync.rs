@@ -69,7 +69,8 @@ impl CaSync {
     /// Fetches a newer CA, if a peer has one, before this node accepts any node connection.
     pub(crate) async fn check_at_startup(&mut self) {
         let mut probes = self.probe(|_| true, STARTUP_PROBE_TIMEOUT);
-        let (mut agreeing, mut mismatched) = (1, Vec::new());
+        let mut agreeing = 1;
+        let mut mismatched = Vec::new();
         while 2 * agreeing <= self.node_config.nodes.len() {
             match probes.next().await {
                 Some((_, Probe::Current | Probe::Previous)) => agreeing += 1,
@@ -112,7 +113,8 @@ impl CaSync {
         let probes = FuturesUnordered::new();
         for (&node, address) in &self.node_config.nodes {
             if node != self.node_config.node_id && is_wanted(node) {
-                let (credentials, address) = (self.ca.credentials().clone(), address.clone());
+                let credentials = self.ca.credentials().clone();
+                let address = address.clone();
                 let probe =
                     async move { (node, credentials.probe(node, &address, time_limit).await) };
                 probes.push(probe.boxed());

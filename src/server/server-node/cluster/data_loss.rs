@@ -116,7 +116,8 @@ pub(crate) async fn confirm_buckets(
     next: &State,
     consent: LossConsent,
 ) -> Result<(), LossError> {
-    let (names, retained) = (bucket_names(previous), bucket_names([next]));
+    let names = bucket_names(previous);
+    let retained = bucket_names([next]);
     let dropped = names.iter().filter(|(id, _)| !retained.contains_key(id));
     let mut findings: Vec<String> = dropped
         .map(|(_, name)| format!("Bucket {name} will be dropped."))
@@ -204,10 +205,8 @@ fn list_objects(heading: &str, objects: &[RecordKey], names: &BucketNames<'_>) -
         objects.len()
     )?;
     for object in objects {
-        let (id, key) = (
-            object.bucket().as_u64(),
-            String::from_utf8_lossy(object.key()),
-        );
+        let id = object.bucket().as_u64();
+        let key = String::from_utf8_lossy(object.key());
         match names.get(&id) {
             Some(bucket) => writeln!(out, "  {bucket}/{}", key.escape_debug())?,
             None => writeln!(out, "  (unknown bucket {id})/{}", key.escape_debug())?,

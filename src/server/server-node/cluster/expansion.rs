@@ -43,7 +43,8 @@ pub(crate) fn pool_fingerprints(
         let hasher = hashers.entry(set.id.0).or_default();
         hasher.update(format!("set {}\n", set.id.1));
         for handle in &set.drives {
-            let (node, path) = (handle.node(), handle.path().display());
+            let node = handle.node();
+            let path = handle.path().display();
             let address = nodes.get(&node).map_or("", String::as_str);
             hasher.update(format!("{node} {address} {path}\n"));
         }
@@ -65,7 +66,12 @@ pub(crate) async fn prepare_pending_pools(
     let added = check_pools(&state, topology)?;
     if !config.allow_weaker_pool && !added.is_empty() {
         let drives = topology.open_drives();
-        let inspect = move || drives.iter().map(|it| drive::inspect(it.path())).collect();
+        let inspect = move || {
+            drives
+                .iter()
+                .map(|handle| drive::inspect(handle.path()))
+                .collect()
+        };
         let found: Vec<_> = tokio::task::spawn_blocking(inspect)
             .await
             .unwrap_or_default();
@@ -183,7 +189,8 @@ fn report_mismatches(
 /// Writes the layout to the online local drives in the background, on a best-effort basis.
 fn persist_layout(topology: &Topology, layout: &str) {
     for drive in topology.local_handles().filter(|handle| is_online(handle)) {
-        let (path, layout) = (drive.path().to_owned(), layout.to_owned());
+        let path = drive.path().to_owned();
+        let layout = layout.to_owned();
         spawn_blocking(move || write_layout(&path, &layout));
     }
 }
@@ -287,13 +294,13 @@ fn find_blocker(
         let nodes = live.iter().filter(|member| predicate(member));
         nodes.map(|member| member.node).collect()
     };
-    let mismatched = nodes_where(&|it| {
-        fingerprint(it).is_some_and(|fingerprint| local.get(&pool) != Some(&fingerprint))
+    let mismatched = nodes_where(&|member| {
+        fingerprint(member).is_some_and(|fingerprint| local.get(&pool) != Some(&fingerprint))
     });
     if !mismatched.is_empty() {
         return Some(Blocker::ConfigMismatch(mismatched));
     }
-    let configured = nodes_where(&|it| fingerprint(it).is_some());
+    let configured = nodes_where(&|member| fingerprint(member).is_some());
     let unknown: BTreeSet<NodeId> = topology.nodes().difference(&configured).copied().collect();
     if !unknown.is_empty() {
         return Some(Blocker::NotConfigured(unknown));
@@ -301,8 +308,8 @@ fn find_blocker(
     let present = quorum_drives(live.iter().flat_map(|member| &member.status.drives));
     let is_missing = |handle: &&Arc<DriveHandle>| {
         let pos = handle.identity();
-        let is_present = |it: &PositionedDrive| {
-            (it.pool, it.set, it.index) == (pos.pool, pos.set, pos.drive_index)
+        let is_present = |drive: &PositionedDrive| {
+            (drive.pool, drive.set, drive.index) == (pos.pool, pos.set, pos.drive_index)
         };
         pos.pool == pool && !present.iter().any(is_present)
     };
@@ -406,10 +413,8 @@ mod tests {
                 },
             }
         };
-        let (first, other) = (
-            member(1, &local, &[]),
-            PoolFingerprints::from([(1, "other".to_owned())]),
-        );
+        let first = member(1, &local, &[]);
+        let other = PoolFingerprints::from([(1, "other".to_owned())]);
         let two = BTreeSet::from([NodeId::new(2)]);
         let table = [
             (vec![], Some(Blocker::NotConfigured(two.clone()))),

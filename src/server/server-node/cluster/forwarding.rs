@@ -62,7 +62,8 @@ impl ForwardTransport for LeaseRouter {
         let peers = live.filter(|member| member.node != self.node_id);
         let calls: Vec<_> = peers
             .map(|member| {
-                let (relay, request) = (Arc::clone(&self.relay), request.clone());
+                let relay = Arc::clone(&self.relay);
+                let request = request.clone();
                 async move { map_call_error(relay.send(member.node, request).await) }
             })
             .collect();

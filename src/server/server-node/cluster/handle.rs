@@ -154,13 +154,18 @@ impl StatusPublisher {
         let peers = self
             .members
             .live_members()
-            .filter(|it| it.node != self.topology.node_id);
-        for member in peers.filter(|it| it.status.ready) {
-            let (peer, drives) = (member.status.address, member.status.drives.into_iter());
+            .filter(|member| member.node != self.topology.node_id);
+        for member in peers.filter(|member| member.status.ready) {
+            let peer = member.status.address;
+            let drives = member.status.drives.into_iter();
             let drives = drives.filter(|drive| !drive.offline_reason.is_empty());
-            offline.extend(
-                drives.map(|it| (peer.clone(), (it.pool, it.set, it.index), it.offline_reason)),
-            );
+            offline.extend(drives.map(|drive| {
+                (
+                    peer.clone(),
+                    (drive.pool, drive.set, drive.index),
+                    drive.offline_reason,
+                )
+            }));
         }
         offline
     }
@@ -185,7 +190,8 @@ impl ClusterHandle {
         Box::pin(async move {
             self.publisher.set_serving(false);
             let cluster_state = &self.publisher.cluster_state;
-            let (node, start) = (self.process.0.as_u64(), self.process.1.as_u64());
+            let node = self.process.0.as_u64();
+            let start = self.process.1.as_u64();
             let handed_over = async {
                 let mut changes = cluster_state.watch_applied();
                 let is_local =

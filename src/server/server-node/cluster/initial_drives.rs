@@ -38,7 +38,8 @@ pub(crate) async fn initialize_deployment(
         drive.set_rebuild_state(RebuildState::InSync).await?;
     }
     publish();
-    let (started, mut log_timer) = (Instant::now(), WaitLogTimer::new());
+    let started = Instant::now();
+    let mut log_timer = WaitLogTimer::new();
     while cluster_state.view().deployment.is_empty() {
         let reports: Vec<NodeDriveStatus> = members
             .live_members()

@@ -80,7 +80,8 @@ impl JoinLog {
         if self.is_repeated((caller.ip.clone(), node.clone(), denial)) {
             return;
         }
-        let (from, reason) = (caller.ip.as_str(), denial.to_string());
+        let from = caller.ip.as_str();
+        let reason = denial.to_string();
         tracing::warn!(
             node,
             from,

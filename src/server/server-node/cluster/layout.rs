@@ -129,7 +129,11 @@ impl Layout {
                 numbers.insert(*node, number);
             }
         }
-        let number = |node: &NodeId| numbers.get(node).map_or(*node, |it| NodeId::new(*it));
+        let number = |node: &NodeId| {
+            numbers
+                .get(node)
+                .map_or(*node, |number| NodeId::new(*number))
+        };
         for drive in pools
             .iter_mut()
             .flat_map(|pool| pool.sets.iter_mut().flatten())
@@ -189,7 +193,8 @@ impl Layout {
         let configured = nodes_of(pool);
         let pairs = configured.iter().zip(&entry.nodes);
         let is_same = |(node, known): &(&NodeId, &u64)| {
-            let (current, previous) = (nodes.get(node), self.nodes.get(known));
+            let current = nodes.get(node);
+            let previous = self.nodes.get(known);
             current.map(ToString::to_string).as_ref() == previous
         };
         let same_size = configured.len() == entry.nodes.len();
@@ -387,7 +392,8 @@ mod tests {
 
     #[test]
     fn nodes_can_reuse_addresses_of_removed_nodes() {
-        let (old, new) = ("http://{a...b}/d", "http://{c...d}/d");
+        let old = "http://{a...b}/d";
+        let new = "http://{c...d}/d";
         let mut layout = Layout::default();
         for drives in [old, &format!("{old} {new}"), new] {
             layout = layout.with_config(&layout.renumber(&config(drives)), |_| true);

@@ -18,10 +18,8 @@ const LAG_ENTRIES_MAX: u64 = 50;
 
 /// Grants leases whenever this node is the Raft leader. Never returns.
 pub(crate) async fn run(publisher: Arc<StatusPublisher>) {
-    let (cluster_state, changes) = (
-        Arc::clone(&publisher.cluster_state),
-        publisher.members.changes(),
-    );
+    let cluster_state = Arc::clone(&publisher.cluster_state);
+    let changes = publisher.members.changes();
     let candidates = move || {
         let state = publisher.cluster_state.view();
         let nodes = active_nodes(&publisher.topology, &state);

@@ -66,14 +66,15 @@ impl Hello {
     /// removed.
     pub(crate) fn shares_pools(&self, other: &Self) -> bool {
         let is_subset =
-            |one: &Self, other: &Self| one.drives.iter().all(|it| other.drives.contains(it));
+            |one: &Self, other: &Self| one.drives.iter().all(|drive| other.drives.contains(drive));
         is_subset(self, other) || is_subset(other, self)
     }
 
     /// Describes how `other` is incompatible, as a phrase that follows its node's name.
     pub(crate) fn difference(&self, other: &Self) -> Option<String> {
         if self.drives != other.drives {
-            let (drives, local) = (other.drives.join(" | "), self.drives.join(" | "));
+            let drives = other.drives.join(" | ");
+            let local = self.drives.join(" | ");
             return Some(format!(
                 "was started with the drives {drives:?} instead of {local:?}"
             ));

@@ -155,7 +155,8 @@ impl CaManager {
             return tracing::error!(%error, "failed to apply the new node CA");
         }
         state.current.clone_from(ca);
-        let (generation, phase) = (ca.version().generation(), ca.version().phase().as_str());
+        let generation = ca.version().generation();
+        let phase = ca.version().phase().as_str();
         tracing::warn!(generation, phase, source, "node CA changed");
     }
 
@@ -190,7 +191,8 @@ impl CaManager {
     /// Applies the CA of the cluster state, and keeps a copy on every drive, including drives that
     /// come online later. Runs forever.
     pub(crate) async fn follow(self: Arc<Self>, cluster_state: Arc<ClusterState>) {
-        let (mut changes, mut copies) = (cluster_state.watch_applied(), BTreeMap::new());
+        let mut changes = cluster_state.watch_applied();
+        let mut copies = BTreeMap::new();
         loop {
             self.adopt(&cluster_state.view().node_ca, "cluster state");
             self.store(&mut copies).await;
@@ -259,7 +261,8 @@ mod tests {
         let node = TestNode::start(dir.path()).await;
         let manager = CaManager::load(&node.topology).await.unwrap();
         let first = NodeCa::default().start_rotation(KeyMaterial::generate().unwrap());
-        let (first, mut copies) = (first.unwrap(), BTreeMap::new());
+        let first = first.unwrap();
+        let mut copies = BTreeMap::new();
         assert!(manager.adopt_successor(&first, "test"));
         manager.store(&mut copies).await;
         assert_eq!(manager.applied_version(), first.version());

@@ -143,7 +143,11 @@ impl PeerAcceptor {
 
     /// Returns the keys of the configured root credential and of the one in the cluster state.
     pub(crate) async fn root_keys(&self) -> Vec<JoinKey> {
-        let mut keys = Vec::from_iter(self.bootstrapper.get().map(|it| it.key().clone()));
+        let mut keys = Vec::from_iter(
+            self.bootstrapper
+                .get()
+                .map(|bootstrapper| bootstrapper.key().clone()),
+        );
         if let Some(root) = self.root.get() {
             keys.extend(root.stored_root_key().await);
         }
@@ -209,8 +213,8 @@ impl AlpnHandler for PeerAcceptor {
         if let Some((host, ca)) = host {
             return serve_node(host, ca, stream);
         }
-        let (bootstrapper, join_log) =
-            (self.bootstrapper.get().cloned(), Arc::clone(&self.join_log));
+        let bootstrapper = self.bootstrapper.get().cloned();
+        let join_log = Arc::clone(&self.join_log);
         let may_release = !self.root_may_be_stale.load(Ordering::Acquire);
         let knows_root = self.knows_root.load(Ordering::Acquire);
         // A node that may have missed a change of root must not release the CA to the old root.
@@ -224,11 +228,10 @@ impl AlpnHandler for PeerAcceptor {
         // With a majority, only the majority's credential counts: this node's may be a mistake.
         let root_may_change = unpresented.is_some() && self.has_majority.load(Ordering::Acquire);
         let unpresented = unpresented.filter(|_| !root_may_change);
-        let (rejected_joins, caller) = (
-            Arc::clone(&self.rejected_joins),
-            rpc::join::caller_ip(&stream),
-        );
-        let (auth_failures, from) = (Arc::clone(&self.auth_failures), peer_address(&stream));
+        let rejected_joins = Arc::clone(&self.rejected_joins);
+        let caller = rpc::join::caller_ip(&stream);
+        let auth_failures = Arc::clone(&self.auth_failures);
+        let from = peer_address(&stream);
         Box::pin(async move {
             let Some(bootstrapper) = bootstrapper else {
                 return;
@@ -239,7 +242,8 @@ impl AlpnHandler for PeerAcceptor {
                 (Some(root), None) => root.accepted_keys().await,
                 (None, _) => vec![bootstrapper.key().clone()],
             };
-            let (responder, ip) = (Arc::clone(&bootstrapper), caller.clone());
+            let responder = Arc::clone(&bootstrapper);
+            let ip = caller.clone();
             let respond = async |message: Vec<u8>, key| {
                 connection.mark_authenticated();
                 let caller = JoinCaller { ip, key };

@@ -256,7 +256,8 @@ impl StoppedNode {
         };
         let topology = spawn_blocking(move || discovery.format_and_open(None, placeholder)).await;
         let topology = topology.map_err(|_| DiscoveryError::Interrupted)??;
-        let (node_id, topology) = (node_config.node_id, Arc::new(topology));
+        let node_id = node_config.node_id;
+        let topology = Arc::new(topology);
         let ca = CaManager::load(&topology).await?;
         if let Err(error) = check_peers_share_ca(node_config, &ca).await {
             topology.close().await;
@@ -362,13 +363,13 @@ impl StoppedNode {
     }
 
     fn next_steps(&self) -> &'static str {
-        match self.peers.is_empty() {
-            true if most_drives_rebuilding(&self.topology) => {
-                "Most drives are missing acknowledged writes: run `recover \
+        if !self.peers.is_empty() {
+            "Start this node as usual, then the others, which join it.\n"
+        } else if most_drives_rebuilding(&self.topology) {
+            "Most drives are missing acknowledged writes: run `recover \
                  --accept-stale-drives` before starting this node.\n"
-            }
-            true => "Start this node as usual.\n",
-            false => "Start this node as usual, then the others, which join it.\n",
+        } else {
+            "Start this node as usual.\n"
         }
     }
 
@@ -380,23 +381,25 @@ impl StoppedNode {
         // Other nodes may be running without a decommissioned pool.
         let is_used = |pool: &u16| state.has_pool(*pool) && !state.pools.is_decommissioned(*pool);
         let pools = configured.filter(is_used).collect();
-        Ok(match state.pools.search_both_pools(&pools) {
-            true => "",
-            false => {
-                "There are more than two pools: objects that moved between them after this \
+        Ok(if state.pools.search_both_pools(&pools) {
+            ""
+        } else {
+            "There are more than two pools: objects that moved between them after this \
                  state was saved will not be found.\n"
-            }
         })
     }
 
     /// Restores a backup that ends with the entry at `index`.
     async fn restore(&self, index: u64, backup: State) -> Result<String, RecoverError> {
         self.check_peers_stopped().await?;
-        let (drives, secret) = (self.topology.drives(), &self.topology.secret);
-        let local_state = match most_drives_rebuilding(&self.topology) {
-            true if !self.peers.is_empty() => return Err(RecoverError::StaleDrives),
-            true => LocalRaftState::read_accepting_stale(drives, secret).await,
-            false => LocalRaftState::read(drives, secret).await,
+        let drives = self.topology.drives();
+        let secret = &self.topology.secret;
+        let local_state = if !most_drives_rebuilding(&self.topology) {
+            LocalRaftState::read(drives, secret).await
+        } else if !self.peers.is_empty() {
+            return Err(RecoverError::StaleDrives);
+        } else {
+            LocalRaftState::read_accepting_stale(drives, secret).await
         };
         // A too-new replica must not be discarded like an unreadable one.
         if let Err(error @ cluster_state::Error::TooNew(_)) = local_state {
@@ -406,22 +409,22 @@ impl StoppedNode {
         let newer = local_state
             .as_ref()
             .ok()
-            .filter(|it| it.last_index() >= index);
+            .filter(|local| local.last_index() >= index);
         let known = newer.map(LocalRaftState::state).unwrap_or_default();
         let is_known = known.deployment == backup.deployment;
-        let bucket_notice = match is_known {
-            true => "Buckets created after the backup are kept if this node has a record of them.",
-            false => {
-                "Buckets created after the backup are lost: their objects remain on the drives \
+        let bucket_notice = if is_known {
+            "Buckets created after the backup are kept if this node has a record of them."
+        } else {
+            "Buckets created after the backup are lost: their objects remain on the drives \
                  but are inaccessible."
-            }
         };
         let ca_notice = self.describe_restored_ca(&backup, &local_state);
         let mut state = backup.merge_for_restore(&known);
         let expiry_notice = describe_disabled_rules(&state.disable_expiry());
-        let pool_notice = match is_known && self.peers.is_empty() {
-            true => "",
-            false => self.search_both_pools(&mut state)?,
+        let pool_notice = if is_known && self.peers.is_empty() {
+            ""
+        } else {
+            self.search_both_pools(&mut state)?
         };
         let buckets = state.buckets.len();
         let generation = self.start_generation(local_state, state).await?;
@@ -443,7 +446,7 @@ impl StoppedNode {
         let previous = local_state
             .as_ref()
             .ok()
-            .map(|it| it.state().node_ca.clone());
+            .map(|local| local.state().node_ca.clone());
         let all = [self.node_ca.clone(), state.node_ca.clone()]
             .into_iter()
             .chain(previous);
@@ -582,7 +585,7 @@ mod tests {
             generations.push(view.generation);
             node.stop().await;
         }
-        assert!(generations.is_sorted_by(|one, next| one < next));
+        assert!(generations.is_sorted_by(|previous, next| previous < next));
     }
 
     /// An unreadable replica must not be discarded before the command is rejected.
@@ -595,7 +598,8 @@ mod tests {
         let assignment = backup.assignments[&(0, 0, 0)].clone();
         backup.assignments.insert((1, 0, 0), assignment);
         let stopped = open_stopped(dir.path()).await;
-        let (drives, raft_prefix) = (stopped.topology.drives(), Bytes::from_static(b"raft/"));
+        let drives = stopped.topology.drives();
+        let raft_prefix = Bytes::from_static(b"raft/");
         let write = |key, value: &'static [u8]| MetaWrite {
             key,
             value: Some(Bytes::from_static(value)),

@@ -69,9 +69,10 @@ impl RootKey {
 
     fn latest_state(&self) -> Arc<State> {
         let view = self.cluster_state.view();
-        match self.cluster_state.is_detached() && view.root.is_some() {
-            true => view,
-            false => Arc::new(self.cluster_state.logged_state()),
+        if self.cluster_state.is_detached() && view.root.is_some() {
+            view
+        } else {
+            Arc::new(self.cluster_state.logged_state())
         }
     }
 

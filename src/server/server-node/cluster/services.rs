@@ -55,7 +55,8 @@ pub(crate) struct StoreService {
 
 impl RpcHandler<ForwardRequest> for StoreService {
     fn handle_call(&self, _from: NodeId, request: ForwardRequest) -> RpcFuture<ForwardResponse> {
-        let (store, bucket_state) = (Arc::clone(&self.store), Arc::clone(&self.bucket_state));
+        let store = Arc::clone(&self.store);
+        let bucket_state = Arc::clone(&self.bucket_state);
         Box::pin(async move {
             let response = maintenance::handle_forwarded(&bucket_state, &store, request).await;
             response.map_err(|reason| CallError::Rejected(reason.to_owned()))

@@ -164,9 +164,11 @@ pub fn start_node<'a>(
         acceptor.accept_joins(Arc::clone(&bootstrapper), node_config.layout.revision > 0);
         let (node_config, topology, received_ca) =
             join_or_bootstrap(config, acceptor, node_config, &bootstrapper, discovery).await?;
-        let (node_config, topology) = (Arc::new(node_config), Arc::new(topology));
+        let node_config = Arc::new(node_config);
+        let topology = Arc::new(topology);
 
-        let (mut tasks, node_ca) = (JoinSet::new(), CaManager::load(&topology).await?);
+        let mut tasks = JoinSet::new();
+        let node_ca = CaManager::load(&topology).await?;
         node_ca.adopt_successor(&received_ca, "join response");
         let (host, peers) = connect(acceptor, &node_config, &topology, &node_ca, &mut tasks).await;
         let opened_at = exchange_log_positions(&topology, &host).await;
@@ -356,7 +358,8 @@ pub(crate) fn abort_when_raft_stops(
     cluster_state: &ClusterState,
     control: &Arc<ServiceControl>,
 ) -> impl Future<Output = ()> + use<> {
-    let (too_new, control) = (cluster_state.wait_too_new(), Arc::clone(control));
+    let too_new = cluster_state.wait_too_new();
+    let control = Arc::clone(control);
     let stopped = cluster_state.wait_stopped();
     async move {
         control.abort(tokio::select! {
@@ -490,7 +493,8 @@ async fn new_bootstrapper(
     root: &Credential,
     discovery: &DriveDiscovery,
 ) -> Result<Bootstrapper, ClusterError> {
-    let (user, password) = (root.access_key.clone(), root.secret_key.clone());
+    let user = root.access_key.clone();
+    let password = root.secret_key.clone();
     let key = spawn_blocking(move || JoinKey::derive(&user, password.expose())).await;
     let key = key.map_err(|_| DiscoveryError::Interrupted)?;
     // With a configured secret, the root credential alone must not be enough to obtain it.
@@ -561,7 +565,8 @@ async fn join_or_bootstrap(
     if local.is_none() && node_config.layout.revision > 0 {
         // Persist the layout first: the drives are formatted with its numbers, and the next start
         // does not fetch it again.
-        let (blanks, layout) = (discovery.blank_dirs(), node_config.layout.to_json());
+        let blanks = discovery.blank_dirs();
+        let layout = node_config.layout.to_json();
         let write_layout = move || {
             blanks
                 .iter()

@@ -43,13 +43,15 @@ pub(crate) fn readmit<'a>(
     Box::pin(async move {
         for drive in rebuilding_drives(topology) {
             let identity = drive.identity();
-            let (pool, set) = (identity.pool, identity.set);
+            let pool = identity.pool;
+            let set = identity.set;
             let view = cluster_state.view();
             let assigned = view.assignments.get(&(pool, set, identity.drive_index));
             if !assigned.is_some_and(|assigned| assigned.in_quorum || drive.has_lost_records()) {
                 continue;
             }
-            let (entry, path) = (drive_entry(&identity), drive.endpoint());
+            let entry = drive_entry(&identity);
+            let path = drive.endpoint();
             tracing::warn!(
                 %path,
                 "drive has lost data; it counts toward quorum again after a rebuild"
@@ -99,7 +101,8 @@ pub(crate) fn activate<'a>(
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
         let entry = drive_entry(&drive.identity());
-        let (id, path) = (drive.identity().drive, drive.endpoint());
+        let id = drive.identity().drive;
+        let path = drive.endpoint();
         match cluster_state.repair_copies().await {
             Ok(complete) if complete.contains(&id) => {}
             Ok(_) => {

@@ -78,9 +78,10 @@ impl Sampling {
 fn scratch_dir() -> TempDir {
     let disk = rustix::fs::statvfs(TMPFS);
     let free = disk.map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
-    let dir = match free < TMPFS_FREE_MIN {
-        true => tempfile::tempdir(),
-        false => tempfile::tempdir_in(TMPFS),
+    let dir = if free < TMPFS_FREE_MIN {
+        tempfile::tempdir()
+    } else {
+        tempfile::tempdir_in(TMPFS)
     };
     dir.unwrap()
 }
@@ -236,7 +237,8 @@ impl Baselines {
 /// Flips one bit. Which bit depends on the offset, so that it varies within a field.
 fn flip(path: &Path, offset: usize) {
     let file = File::options().read(true).write(true).open(path).unwrap();
-    let (mut byte, position) = ([0], offset as u64);
+    let mut byte = [0];
+    let position = offset as u64;
     file.read_exact_at(&mut byte, position).unwrap();
     file.write_all_at(&[byte[0] ^ 1 << (offset / 2 % 8)], position)
         .unwrap();
@@ -288,14 +290,19 @@ fn tolerates_and_repairs_bit_flip_in_any_metadata_byte() {
     let base = tempfile::tempdir().unwrap();
     let baselines = Baselines::create(base.path());
     drop(base);
-    let (started, scratch) = (Instant::now(), scratch_dir());
+    let started = Instant::now();
+    let scratch = scratch_dir();
     let sites = baselines.flip_sites(&Sampling::from_env());
     assert!(!sites.is_empty());
-    let (next, failed) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let next = AtomicUsize::new(0);
+    let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for number in 0..PARALLEL_NODES {
             let root = scratch.path().join(number.to_string());
-            let (baselines, sites, next, failed) = (&baselines, &sites, &next, &failed);
+            let baselines = &baselines;
+            let sites = &sites;
+            let next = &next;
+            let failed = &failed;
             scope.spawn(move || {
                 let next_site = || sites.get(next.fetch_add(1, Ordering::Relaxed));
                 while let Some(FlipSite {
@@ -319,7 +326,8 @@ fn tolerates_and_repairs_bit_flip_in_any_metadata_byte() {
     });
     print_summary(sites.len(), "data read at startup", started);
     let failed = failed.into_inner().unwrap();
-    let (bad, total) = (failed.len(), sites.len());
+    let bad = failed.len();
+    let total = sites.len();
     assert!(failed.is_empty(), "{bad} of {total} flips: {failed:?}");
 }
 
@@ -373,13 +381,15 @@ fn frames(path: &Path) -> Vec<u8> {
 #[test]
 fn tolerates_and_repairs_bit_flip_in_any_frame_byte() {
     let sampling = Sampling::from_env();
-    let (scratch, mut flips) = (scratch_dir(), 0);
+    let scratch = scratch_dir();
+    let mut flips = 0;
     block_on(async {
         let node = TestNode::start(scratch.path()).await;
         node.fill().await;
         node.heal_fully("before").await;
         // Replaced files are deleted after a delay.
-        let (mut found, filled) = (Vec::new(), Instant::now());
+        let mut found = Vec::new();
+        let filled = Instant::now();
         while found.len() != SHARD_FILES {
             assert!(filled.elapsed() < Duration::from_secs(30), "{found:?}");
             tokio::time::sleep(Duration::from_secs(1)).await;

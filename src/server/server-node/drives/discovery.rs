@@ -422,9 +422,10 @@ impl DriveDiscovery {
             limits: self.limits.clone(),
             // Only a single node can be sure that the deployment is new. In a cluster, the cluster
             // state decides which drives count toward quorum.
-            initial_state: match fresh && !self.has_peers {
-                true => RebuildState::InSync,
-                false => RebuildState::Rebuilding,
+            initial_state: if fresh && !self.has_peers {
+                RebuildState::InSync
+            } else {
+                RebuildState::Rebuilding
             },
             failpoints: drive::Failpoints::from_env(),
             ..Options::new(secret.drive_secret())
@@ -504,11 +505,13 @@ impl DriveDiscovery {
         let dirs = self.dirs.iter().filter(|dir| pools.contains(&dir.pool));
         let selected = dirs.filter(|dir| dir.rejection.is_none() && is_blank(dir));
         let paths: Vec<&PathBuf> = selected.map(|dir| &dir.path).collect();
-        let purpose = match topology.fresh && !self.joins_existing {
-            true => "a new deployment",
-            false => "an existing deployment",
+        let purpose = if topology.fresh && !self.joins_existing {
+            "a new deployment"
+        } else {
+            "an existing deployment"
         };
-        let (count, deployment) = (paths.len(), topology.deployment);
+        let count = paths.len();
+        let deployment = topology.deployment;
         if count > 0 {
             tracing::warn!(count, %deployment, ?paths, "formatting drives for {purpose}");
         }
@@ -539,10 +542,8 @@ impl DriveDiscovery {
                 let drive = DriveId::from_bytes(random()?);
                 let identity = identity_at(topology.deployment, set.id, dir.index, drive);
                 let geometry = set.classes.standard;
-                let (secret, note) = (
-                    &topology.options.secret,
-                    topology.initial_share_file(dir.set, dir.index),
-                );
+                let secret = &topology.options.secret;
+                let note = topology.initial_share_file(dir.set, dir.index);
                 match drive::format(&dir.path, &identity, geometry, secret, note.as_deref()) {
                     Ok(created) => dir.found = PathState::Formatted(created),
                     Err(error) => {
@@ -568,7 +569,8 @@ impl DriveDiscovery {
         let options = &topology.options;
         let is_selected = |dir: &DriveDir| pools.contains(&dir.pool);
         let work = |dir: &DriveDir| {
-            let (path, options) = (dir.path.clone(), options.clone());
+            let path = dir.path.clone();
+            let options = options.clone();
             let identity = drive_format(&dir.found).map(|drive| drive.identity.clone());
             let identity = identity.filter(|_| dir.rejection.is_none() && is_selected(dir));
             move || identity.map(|identity| (open_drive(&path, &identity, &options), identity))

@@ -144,7 +144,8 @@ impl TestNode {
         let epoch = cluster_state.propose(grant).await.unwrap();
         // If the cluster state lost the bucket, the new one has another ID and the checks fail.
         if cluster_state.view().buckets.is_empty() {
-            let (name, created_ms) = ("bucket".to_owned(), 1);
+            let name = "bucket".to_owned();
+            let created_ms = 1;
             let create = Command::CreateBucket {
                 name,
                 id: epoch.as_u64(),
@@ -222,7 +223,8 @@ impl TestNode {
             class: StorageClass::Standard,
             now: Timestamp::from_millis(4),
         };
-        let (key, mut body) = (key(name), Bytes::from(bytes));
+        let key = key(name);
+        let mut body = Bytes::from(bytes);
         let result = self
             .store
             .multipart()

@@ -236,7 +236,8 @@ impl DriveMonitor {
             // retries on failure.
             let level = self.cluster_state.view().format_level;
             let _ = drive.raise_format_level(level).await;
-            let (dead, status) = (drive.is_failed(), drive.status());
+            let dead = drive.is_failed();
+            let status = drive.status();
             let behind = drive.log_positions().0 < acked;
             if behind && self.is_new_replacement(&drive) {
                 // The recorded position belongs to a predecessor. The next probe retries on
@@ -296,7 +297,8 @@ impl DriveMonitor {
 
     /// Returns whether the file system of a read-only drive has become writable.
     async fn is_writable(&self, handle: &DriveHandle) -> bool {
-        let (path, identity) = (handle.path().to_owned(), handle.identity());
+        let path = handle.path().to_owned();
+        let identity = handle.identity();
         let found = run_on_thread(move || inspect(&path)).await;
         matches!(found, Some(PathState::Formatted(drive)) if drive.identity == identity)
     }
@@ -370,7 +372,8 @@ impl DriveMonitor {
         match result {
             Ok(()) => {
                 probe.backoff.record_attach(Instant::now());
-                (probe.formatted, probe.logged_reason) = (None, None);
+                probe.formatted = None;
+                probe.logged_reason = None;
             }
             Err(_) => probe.backoff.record_failure(Instant::now()),
         }
@@ -432,10 +435,12 @@ impl DriveMonitor {
         let share_file = self.topology.initial_share_file(set, index);
         let set = self.topology.sets.get(set).ok_or("there is no such set")?;
         let identity = identity_at(self.topology.deployment, set.id, index, drive);
-        let (path, geometry) = (handle.path().to_owned(), set.classes.standard);
+        let path = handle.path().to_owned();
+        let geometry = set.classes.standard;
         tracing::warn!(path = %path.display(), "formatting a replacement drive");
         probe.formatted = Some(identity.clone());
-        let (new_identity, secret) = (identity.clone(), self.topology.options.secret.clone());
+        let new_identity = identity.clone();
+        let secret = self.topology.options.secret.clone();
         let format = move || {
             drive::format(
                 &path,
@@ -478,7 +483,9 @@ impl DriveMonitor {
         let Some(drive) = pending.0.take() else {
             return Ok(());
         };
-        let (path, id, role) = (handle.path(), drive.identity().drive, drive.rebuild_state());
+        let path = handle.path();
+        let id = drive.identity().drive;
+        let role = drive.rebuild_state();
         handle.reattach(drive);
         self.store.on_drive_reattached(set, index);
         match role {

@@ -292,12 +292,13 @@ pub(crate) fn check_pools(
         };
         sets.iter().filter(is_active).copied().collect()
     };
-    match active_sets(&known) == active_sets(&configured) {
-        true => Ok(added),
-        false => Err(StateInitError::SetCountMismatch {
+    if active_sets(&known) == active_sets(&configured) {
+        Ok(added)
+    } else {
+        Err(StateInitError::SetCountMismatch {
             known: known.len(),
             configured: configured.len(),
-        }),
+        })
     }
 }
 
@@ -332,7 +333,8 @@ async fn claim_positions(
     topology: &Topology,
 ) -> Result<(), StateInitError> {
     for drive in topology.open_drives() {
-        let (entry, view) = (drive_entry(&drive.identity()), cluster_state.view());
+        let entry = drive_entry(&drive.identity());
+        let view = cluster_state.view();
         let assigned = view.assignments.get(&(entry.pool, entry.set, entry.index));
         let unknown = assigned.is_some_and(|assigned| assigned.drive.is_empty());
         if unknown && drive.rebuild_state() == RebuildState::InSync {
@@ -370,7 +372,8 @@ async fn activate_accepted_drives(
     topology: &Topology,
 ) -> Result<(), StateInitError> {
     for handle in topology.local_handles() {
-        let (identity, view) = (handle.identity(), cluster_state.view());
+        let identity = handle.identity();
+        let view = cluster_state.view();
         let assigned = view
             .assignments
             .get(&(identity.pool, identity.set, identity.drive_index));
@@ -416,7 +419,8 @@ pub(crate) fn admit<'a>(
             let Some(drive) = handle.local() else {
                 continue;
             };
-            let (entry, view) = (drive_entry(&drive.identity()), cluster_state.view());
+            let entry = drive_entry(&drive.identity());
+            let view = cluster_state.view();
             if view.is_abandoned(entry.pool) || view.pools.abandoned_drives.contains(&entry.drive) {
                 drop(drive);
                 handle.mark_offline(ABANDONED_POOL_REASON);

@@ -46,7 +46,8 @@ pub fn reported_health(
 
 /// Returns the status of a local drive for gossip.
 pub fn drive_report(handle: &DriveHandle) -> NodeDriveStatus {
-    let (identity, status) = (handle.identity(), handle.status());
+    let identity = handle.identity();
+    let status = handle.status();
     let reason = match &status {
         Status::Offline(reason) => reason.chars().take(REASON_LEN_MAX).collect(),
         _ => String::new(),

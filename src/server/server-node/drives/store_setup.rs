@@ -32,7 +32,8 @@ pub(crate) fn open_store(
         membership: state.membership_epoch(set.id.0, set.id.1),
     };
     let sets: Vec<SetConfig> = topology.sets.iter().map(config).collect();
-    let spans_nodes = |set: &SetConfig| set.nodes.iter().any(|it| Some(it) != set.nodes.first());
+    let spans_nodes =
+        |set: &SetConfig| set.nodes.iter().any(|node| Some(node) != set.nodes.first());
     let can_be_partitioned = sets.iter().any(spans_nodes);
     let store = Store::new(topology.deployment, sets, services);
     if can_be_partitioned {

@@ -88,11 +88,14 @@ impl DiskQueue {
         let mut salt = Salt::default();
         getrandom::fill(&mut salt).map_err(|error| io::Error::other(error.to_string()))?;
         let ciphertext = Bytes::from(self.key.encrypt(&salt, &join_lines(records)));
-        let (count, len) = (records.len() as u64, ciphertext.len() as u64);
-        let (dirs, mut outcome) = ((self.dirs)(), Ok(None));
+        let count = records.len() as u64;
+        let len = ciphertext.len() as u64;
+        let dirs = (self.dirs)();
+        let mut outcome = Ok(None);
         for dir in dirs {
             let path = dir.join(format!("{name}/{seq:020}-{count}.sealed"));
-            let (target, ciphertext) = (path.clone(), ciphertext.clone());
+            let target = path.clone();
+            let ciphertext = ciphertext.clone();
             match run_blocking(move || write(&target, &ciphertext)).await {
                 Ok(()) => {
                     return Ok(Some(BatchFile {

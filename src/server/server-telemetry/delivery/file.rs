@@ -22,7 +22,8 @@ const LINE_LEN_MAX: u64 = 8 << 20;
 /// Returns the last non-empty line of a regular file.
 pub(crate) fn last_line(path: &Path) -> Option<Vec<u8>> {
     let len = path.metadata().ok().filter(|found| found.is_file())?.len();
-    let (mut file, mut tail) = (File::open(path).ok()?, Vec::new());
+    let mut file = File::open(path).ok()?;
+    let mut tail = Vec::new();
     file.seek(SeekFrom::Start(len.saturating_sub(LINE_LEN_MAX)))
         .ok()?;
     file.read_to_end(&mut tail).ok()?;
@@ -43,7 +44,8 @@ pub(crate) async fn append_with_retry(
     let last_written = records.iter().position(|record| Some(record) == written);
     let text = Bytes::from(join_lines(&records[last_written.map_or(0, |at| at + 1)..]));
     for attempt in 0_u64.. {
-        let (target, text) = (Arc::clone(path), text.clone());
+        let target = Arc::clone(path);
+        let text = text.clone();
         let appended = spawn_blocking(move || append(&target, &text)).await;
         let Err(error) = appended.map_err(io::Error::from).flatten() else {
             break;

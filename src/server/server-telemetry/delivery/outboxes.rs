@@ -43,9 +43,10 @@ impl Outboxes {
 
     /// Returns whether the last delivery of each active outbox succeeded, by name.
     pub fn health(&self) -> BTreeMap<String, bool> {
-        let (active, opened) = (self.active(), self.opened.lock());
+        let active = self.active();
+        let opened = self.opened.lock();
         let is_active =
-            |(outbox, _): &&OutboxEntry| active.iter().any(|it| Arc::ptr_eq(it, outbox));
+            |(outbox, _): &&OutboxEntry| active.iter().any(|other| Arc::ptr_eq(other, outbox));
         let to_status = |(outbox, sender): &OutboxEntry| (outbox.name.clone(), sender.is_healthy());
         opened.values().filter(is_active).map(to_status).collect()
     }

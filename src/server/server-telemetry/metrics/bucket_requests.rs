@@ -38,21 +38,25 @@ pub(super) fn write(page: &mut Page, stats: &BucketStats, only: Option<&str>) {
         );
     };
     let help = "S3 requests handled for a bucket.";
-    by_operation("total", COUNTER, help, |it| {
-        it.responses.iter().map(load).sum()
+    by_operation("total", COUNTER, help, |counters| {
+        counters.responses.iter().map(load).sum()
     });
     let help = "Requests for a bucket that returned 4xx.";
-    by_operation("4xx_errors_total", COUNTER, help, |it| {
-        load(&it.client_errors)
+    by_operation("4xx_errors_total", COUNTER, help, |counters| {
+        load(&counters.client_errors)
     });
     let help = "Requests for a bucket that returned 5xx or whose response was aborted.";
-    by_operation("5xx_errors_total", COUNTER, help, |it| {
-        load(&it.server_errors)
+    by_operation("5xx_errors_total", COUNTER, help, |counters| {
+        load(&counters.server_errors)
     });
     let help = "Requests for a bucket whose client disconnected before the response.";
-    by_operation("canceled_total", COUNTER, help, |it| load(&it.canceled));
+    by_operation("canceled_total", COUNTER, help, |counters| {
+        load(&counters.canceled)
+    });
     let help = "Requests in flight for a bucket.";
-    by_operation("inflight_total", GAUGE, help, |it| load(&it.in_flight));
+    by_operation("inflight_total", GAUGE, help, |counters| {
+        load(&counters.in_flight)
+    });
 
     let bounds = TTFB_SECONDS.iter().map(|bound| format!("{bound:.3}"));
     let bounds: Vec<String> = bounds.chain(["+Inf".to_owned()]).collect();
@@ -78,17 +82,17 @@ pub(super) fn write(page: &mut Page, stats: &BucketStats, only: Option<&str>) {
 fn write_traffic(page: &mut Page, buckets: &[(String, BucketCounters)]) {
     let mut by_bucket = |name: &str, help: &str, value: Value| {
         let samples = buckets.iter().map(|(bucket, counters)| {
-            let sum: u64 = counters.values().map(|it| value(it)).sum();
+            let sum: u64 = counters.values().map(|counters| value(counters)).sum();
             sample(&[("bucket", bucket)], sum as f64)
         });
         page.family(name, COUNTER, help, samples);
     };
     let help = "Bytes of request bodies received for a bucket.";
-    by_bucket("minio_bucket_traffic_received_bytes", help, |it| {
-        load(&it.received_bytes)
+    by_bucket("minio_bucket_traffic_received_bytes", help, |counters| {
+        load(&counters.received_bytes)
     });
     let help = "Bytes of response bodies sent for a bucket.";
-    by_bucket("minio_bucket_traffic_sent_bytes", help, |it| {
-        load(&it.sent_bytes)
+    by_bucket("minio_bucket_traffic_sent_bytes", help, |counters| {
+        load(&counters.sent_bytes)
     });
 }

@@ -95,9 +95,9 @@ const TARGET_FAMILIES: [TargetFamily; 9] = [
 impl EventSnapshot {
     pub(super) fn write(&self, page: &mut Page) {
         for (name, sum_name, kind, help, value) in TARGET_FAMILIES {
-            let samples = self.targets.iter().map(|it| {
-                let labels = [("target_id", &*it.id), ("target_name", &*it.kind)];
-                sample(&labels, value(it) as f64)
+            let samples = self.targets.iter().map(|target| {
+                let labels = [("target_id", &*target.id), ("target_name", &*target.kind)];
+                sample(&labels, value(target) as f64)
             });
             page.family(name, kind, help, samples);
             if let Some(name) = sum_name {

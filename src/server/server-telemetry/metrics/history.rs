@@ -32,15 +32,21 @@ impl MetricsReading {
     /// Reads the request counters, the process statistics and the local `drives`. `peers` is the
     /// traffic with other nodes.
     pub fn take(metrics: &Metrics, drives: &[DriveSnapshot], peers: rpc::Traffic) -> Self {
-        let (mut requests, mut ttfb_secs) = (0, 0.0);
-        for metric in metrics.ttfb.collect().iter().flat_map(|it| it.get_metric()) {
+        let mut requests = 0;
+        let mut ttfb_secs = 0.0;
+        for metric in metrics
+            .ttfb
+            .collect()
+            .iter()
+            .flat_map(|family| family.get_metric())
+        {
             requests += metric.get_histogram().get_sample_count();
             ttfb_secs += metric.get_histogram().get_sample_sum();
         }
         let total = |counters: &IntCounterVec| {
             let families = counters.collect();
-            let all = families.iter().flat_map(|it| it.get_metric());
-            all.fold(0.0, |sum, it| sum + it.get_counter().get_value())
+            let all = families.iter().flat_map(|family| family.get_metric());
+            all.fold(0.0, |sum, metric| sum + metric.get_counter().get_value())
         };
         let sum = |value: fn(&DriveSnapshot) -> u64| drives.iter().map(value).sum::<u64>() as f64;
         let process = ProcessStats::read(Path::new("/proc/self"));
@@ -81,9 +87,12 @@ impl SampleBuffer {
         // The first interval after startup is shorter. The node served nothing in the rest of it.
         let elapsed = (later.taken_at - earlier.taken_at).as_secs_f64();
         let elapsed = elapsed.max(MetricsSample::INTERVAL_SECS as f64);
-        let values = array::from_fn(|index| match index < COUNTERS {
-            true => (later.values[index] - earlier.values[index]).max(0.0) / elapsed,
-            false => later.values[index],
+        let values = array::from_fn(|index| {
+            if index < COUNTERS {
+                (later.values[index] - earlier.values[index]).max(0.0) / elapsed
+            } else {
+                later.values[index]
+            }
         });
         let mut samples = self.0.lock();
         if samples.len() == SAMPLES_MAX {
@@ -120,7 +129,8 @@ mod tests {
 
     #[test]
     fn keeps_one_day_of_rates_and_gauges_within_two_mebibytes() {
-        let (buffer, start) = (SampleBuffer::default(), Instant::now());
+        let buffer = SampleBuffer::default();
+        let start = Instant::now();
         let reading = |secs: u64| MetricsReading {
             taken_at: start + Duration::from_secs(secs),
             values: [3.0 * secs as f64; _],

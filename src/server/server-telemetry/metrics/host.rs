@@ -22,10 +22,8 @@ pub(super) fn write(page: &mut Page) {
         for (minutes, load) in [(1, load.one), (5, load.five), (15, load.fifteen)] {
             // The kernel reports hundredths, which an `f32` does not hold exactly.
             let hundredths = (f64::from(load) * 100.0).round();
-            let (name, help) = (
-                format!("cpu_avg_load{minutes}"),
-                format!("{minutes}-minute load average"),
-            );
+            let name = format!("cpu_avg_load{minutes}");
+            let help = format!("{minutes}-minute load average");
             gauge(&name, &format!("{help}."), hundredths / 100.0);
             let help = format!("{help}, in percent of the available CPUs.");
             gauge(&format!("{name}_perc"), &help, hundredths / cpus);

@@ -83,9 +83,10 @@ impl Page {
 
     /// Returns the label value for an S3 operation, which version 2 writes in lower case.
     pub(crate) fn operation_label(&self, operation: &str) -> String {
-        match self.is_v3() {
-            true => operation.to_owned(),
-            false => operation.to_ascii_lowercase(),
+        if self.is_v3() {
+            operation.to_owned()
+        } else {
+            operation.to_ascii_lowercase()
         }
     }
 
@@ -102,7 +103,7 @@ impl Page {
             Version::V2 => Some(name.to_owned()),
             Version::V3(path) => v3::rename(name, path),
         };
-        let Some(name) = name.filter(|it| self.written.insert(it.clone())) else {
+        let Some(name) = name.filter(|name| self.written.insert(name.clone())) else {
             return;
         };
         let mut family = MetricFamily::default();
@@ -123,7 +124,7 @@ impl Page {
                         "gauge"
                     },
                     help: help.to_owned(),
-                    labels: labels.iter().map(|it| it.name().to_owned()).collect(),
+                    labels: labels.iter().map(|label| label.name().to_owned()).collect(),
                 });
                 return;
             }
@@ -142,7 +143,8 @@ impl Page {
     /// Adds the current values of a collector.
     pub(crate) fn collect(&mut self, collector: &dyn Collector) {
         for mut family in collector.collect() {
-            let (kind, samples) = (family.get_field_type(), family.take_metric());
+            let kind = family.get_field_type();
+            let samples = family.take_metric();
             self.family(family.name(), kind, family.help(), samples);
         }
     }
@@ -165,7 +167,14 @@ impl Page {
     /// Returns the descriptions in the format of MinIO's `?list`.
     pub(crate) fn into_list(self, format: ListFormat) -> String {
         let all = self.descriptions.into_iter().flatten();
-        let to_json = |it: Description| json!({"name": it.name, "help": it.help, "type": it.kind, "labels": it.labels});
+        let to_json = |metric: Description| {
+            json!({
+                "name": metric.name,
+                "help": metric.help,
+                "type": metric.kind,
+                "labels": metric.labels,
+            })
+        };
         let to_row = |Description {
                           name,
                           kind,
@@ -189,12 +198,13 @@ impl Page {
 
 /// Creates a sample that suits both a counter and a gauge family.
 pub(super) fn sample(labels: &[(&str, &str)], value: f64) -> Metric {
-    let (mut counter, mut gauge) = (Counter::default(), Gauge::default());
+    let mut counter = Counter::default();
+    let mut gauge = Gauge::default();
     counter.set_value(value);
     gauge.set_value(value);
     let mut sample = Metric::from_gauge(gauge);
     sample.set_counter(counter);
-    sample.set_label(labels.iter().map(|it| label(it.0, it.1)).collect());
+    sample.set_label(labels.iter().map(|pair| label(pair.0, pair.1)).collect());
     sample
 }
 

@@ -42,10 +42,12 @@ impl ProcessStats {
             stats.files_max = limit;
         }
         if let Ok(io) = Io::from_file(directory.join("io")) {
-            (stats.read_bytes, stats.written_bytes) = (io.rchar, io.wchar);
-            (stats.storage_read_bytes, stats.storage_written_bytes) =
-                (io.read_bytes, io.write_bytes);
-            (stats.read_calls, stats.write_calls) = (io.syscr, io.syscw);
+            stats.read_bytes = io.rchar;
+            stats.written_bytes = io.wchar;
+            stats.storage_read_bytes = io.read_bytes;
+            stats.storage_written_bytes = io.write_bytes;
+            stats.read_calls = io.syscr;
+            stats.write_calls = io.syscw;
         }
         stats
     }

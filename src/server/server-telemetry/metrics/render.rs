@@ -171,7 +171,7 @@ fn object_lock(page: &mut Page, snapshot: &MetricsSnapshot) {
         "Longest retention that can be set, or 0 if there is no maximum.",
         guardrails
             .max_retention
-            .map_or(0, |it| u64::from(it.days()) * 86_400),
+            .map_or(0, |period| u64::from(period.days()) * 86_400),
     );
     page.gauge(
         "sarsen_public_access_blocked",
@@ -232,7 +232,8 @@ fn operations(page: &mut Page, metrics: &Metrics) {
         .sort_by(|a, b| a.get_label()[0].value().cmp(b.get_label()[0].value()));
     let [mut totals, mut errors, mut client, mut server, mut buckets] = [const { Vec::new() }; 5];
     for metric in ttfb.get_metric() {
-        let (operation, histogram) = (metric.get_label()[0].value(), metric.get_histogram());
+        let operation = metric.get_label()[0].value();
+        let histogram = metric.get_histogram();
         let client_errors = metrics.client_errors.with_label_values(&[operation]).get();
         let server_errors = metrics.server_errors.with_label_values(&[operation]).get();
         let api = page.operation_label(operation);
@@ -262,10 +263,8 @@ fn operations(page: &mut Page, metrics: &Metrics) {
 }
 
 fn kms_health(page: &mut Page, health: &kms::KeySourceHealth) {
-    let (help, is_online) = (
-        "Whether the default key works.",
-        health.last_error.is_none(),
-    );
+    let help = "Whether the default key works.";
+    let is_online = health.last_error.is_none();
     page.gauge("minio_cluster_kms_online", help, is_online);
     for (name, outcome, count) in [
         ("success", "succeeded", health.succeeded),
@@ -283,12 +282,12 @@ fn admission(page: &mut Page, control: &AdmissionControl) {
     let occupancy: Vec<_> = control.occupancy().collect();
     let used = occupancy
         .iter()
-        .map(|it| of_limit(it.limit, it.used as f64));
+        .map(|entry| of_limit(entry.limit, entry.used as f64));
     let help = "Request slots, bytes or connections in use.";
     page.family("sarsen_admission_used", GAUGE, help, used);
     let capacity = occupancy
         .iter()
-        .map(|it| of_limit(it.limit, it.capacity as f64));
+        .map(|entry| of_limit(entry.limit, entry.capacity as f64));
     let help = "Request slots, bytes or connections allowed.";
     page.family("sarsen_admission_capacity", GAUGE, help, capacity);
     let rejected = Limit::all().map(|limit| of_limit(limit, control.rejection_count(limit) as f64));
@@ -321,7 +320,8 @@ fn admission(page: &mut Page, control: &AdmissionControl) {
 fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
     let drives = || snapshot.drives.iter().chain(&snapshot.remote_drives);
     let online = drives().filter(|drive| drive.online).count();
-    let (all, (online_nodes, nodes)) = (drives().count(), snapshot.nodes);
+    let all = drives().count();
+    let (online_nodes, nodes) = snapshot.nodes;
     let sum = |bytes: fn(&DriveSnapshot) -> u64| -> u64 { drives().map(bytes).sum() };
     let healthy = snapshot.health.is_writable();
     // Usable space excludes parity, assuming the `STANDARD` storage class.
@@ -332,10 +332,8 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
         };
         drives().map(part).sum()
     };
-    let (total, free) = (
-        sum(|drive| drive.total_bytes),
-        sum(|drive| drive.free_bytes),
-    );
+    let total = sum(|drive| drive.total_bytes);
+    let free = sum(|drive| drive.free_bytes);
     page.gauge(
         "minio_cluster_drive_online_total",
         "Online drives.",
@@ -419,7 +417,8 @@ const AUDIT_FAMILIES: [AuditFamily; 3] = [
 
 fn audit(page: &mut Page, outboxes: &[OutboxStats]) {
     for (name, kind, help, value) in AUDIT_FAMILIES {
-        let to_sample = |it: &OutboxStats| sample(&[("target_id", &it.name)], value(it) as f64);
+        let to_sample =
+            |outbox: &OutboxStats| sample(&[("target_id", &outbox.name)], value(outbox) as f64);
         page.family(name, kind, help, outboxes.iter().map(to_sample));
     }
 }
@@ -428,7 +427,7 @@ fn log_webhooks(page: &mut Page, outboxes: &[OutboxStats]) {
     let mut family = |suffix: &str, kind, help: &str, value: fn(&OutboxStats) -> u64| {
         let samples = outboxes
             .iter()
-            .map(|it| sample(&[("name", &it.name)], value(it) as f64));
+            .map(|outbox| sample(&[("name", &outbox.name)], value(outbox) as f64));
         page.family(
             &format!("minio_cluster_webhook_{suffix}"),
             kind,
@@ -436,13 +435,13 @@ fn log_webhooks(page: &mut Page, outboxes: &[OutboxStats]) {
             samples,
         );
     };
-    family("total_messages", COUNTER, "Log lines produced.", |it| {
-        it.total
+    family("total_messages", COUNTER, "Log lines produced.", |outbox| {
+        outbox.total
     });
     let help = "Log lines that were dropped or could not be delivered.";
-    family("failed_messages", COUNTER, help, |it| it.lost);
+    family("failed_messages", COUNTER, help, |outbox| outbox.lost);
     let help = "Log lines waiting for delivery.";
-    family("queue_length", GAUGE, help, |it| it.queued);
+    family("queue_length", GAUGE, help, |outbox| outbox.queued);
 }
 
 fn auth_failures(page: &mut Page, failed: &[(&str, u64)], delayed: u64) {
@@ -665,25 +664,19 @@ fn drives(page: &mut Page, snapshot: &MetricsSnapshot) {
 fn cluster_state_metrics(page: &mut Page, snapshot: &MetricsSnapshot) {
     let name = "minio_cluster_bucket_total";
     page.gauge(name, "Buckets.", snapshot.buckets as u64);
-    let (name, help) = (
-        "sarsen_slots_moving",
-        "Slots, out of 1024, that are relocating to another pool.",
-    );
+    let name = "sarsen_slots_moving";
+    let help = "Slots, out of 1024, that are relocating to another pool.";
     page.gauge(name, help, snapshot.slots_moving as u64);
     let help = "Pools in use that have an erasure set without read quorum.";
     let unavailable = snapshot.health.unavailable_pools().len() as u64;
     page.gauge("sarsen_pools_unavailable", help, unavailable);
     let help = "Keys that this node has moved to another pool.";
     page.counter("sarsen_keys_moved_total", help, snapshot.keys_moved);
-    let (name, help) = (
-        "sarsen_cluster_state_staleness_seconds",
-        "How long this node may have been missing changes to users, policies and buckets.",
-    );
+    let name = "sarsen_cluster_state_staleness_seconds";
+    let help = "How long this node may have been missing changes to users, policies and buckets.";
     page.gauge(name, help, snapshot.staleness_secs);
-    let (name, help) = (
-        "sarsen_raft_is_leader",
-        "1 if this node is the Raft leader.",
-    );
+    let name = "sarsen_raft_is_leader";
+    let help = "1 if this node is the Raft leader.";
     page.gauge(name, help, snapshot.is_leader);
     let help = "1 if offline drives keep this node from storing the cluster state.";
     page.gauge(
@@ -753,7 +746,8 @@ fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
     for (suffix, help, value) in families {
         let name = format!("minio_cluster_health_erasure_set_{suffix}");
         let samples = sets.iter().map(|set| {
-            let (pool, number) = (set.id.0.to_string(), set.id.1.to_string());
+            let pool = set.id.0.to_string();
+            let number = set.id.1.to_string();
             sample(&[("pool", &pool), ("set", &number)], value(set) as f64)
         });
         page.family(&name, GAUGE, help, samples);

@@ -16,33 +16,33 @@ type Family = (
 
 #[rustfmt::skip]
 const FAMILIES: [Family; 17] = [
-    ("minio_bucket_replication_sent_count", COUNTER, "Changes replicated to the target.", |it| it.stats.replication_count),
-    ("minio_bucket_replication_sent_bytes", COUNTER, "Bytes of the versions sent to the target.", |it| it.stats.completed_replication_size),
-    ("minio_bucket_replication_total_failed_count", COUNTER, "Failed attempts.", |it| it.stats.failed.totals.count),
-    ("minio_bucket_replication_total_failed_bytes", COUNTER, "Bytes of failed attempts.", |it| it.stats.failed.totals.bytes),
-    ("minio_bucket_replication_last_minute_failed_count", GAUGE, "Failed attempts in the last minute.", |it| it.stats.failed.last_minute.count),
-    ("minio_bucket_replication_last_minute_failed_bytes", GAUGE, "Bytes of failed attempts in the last minute.", |it| it.stats.failed.last_minute.bytes),
-    ("minio_bucket_replication_last_hour_failed_count", GAUGE, "Failed attempts in the last hour.", |it| it.stats.failed.last_hour.count),
-    ("minio_bucket_replication_last_hour_failed_bytes", GAUGE, "Bytes of failed attempts in the last hour.", |it| it.stats.failed.last_hour.bytes),
-    ("minio_bucket_replication_latency_ms", GAUGE, "Average response time of the target's health checks.", |it| it.latency.avg / 1_000_000),
-    ("sarsen_bucket_replication_backlog_count", GAUGE, "Changes queued for the target.", |it| it.stats.pending_replication_count),
-    ("sarsen_bucket_replication_lag_seconds", GAUGE, "Age of the oldest queued change.", |it| it.stats.lag_seconds),
-    ("sarsen_bucket_replication_overflow_total", COUNTER, "Changes that did not fit into the queue.", |it| it.stats.overflow_count),
-    ("sarsen_bucket_replication_target_online", GAUGE, "1 if this node reaches the target.", |it| it.is_online.into()),
-    ("sarsen_bucket_replication_scan_running", GAUGE, "1 while a scan looks for versions that the target lacks.", |it| it.is_scanning.into()),
-    ("sarsen_bucket_replication_failed_versions", GAUGE, "Versions that failed in the last scan; at least 1 if one has failed since.", |it| it.missed.versions),
-    ("sarsen_bucket_replication_missed_deletions", GAUGE, "1 if the target may have missed the deletion of a version.", |it| it.missed.deletions.into()),
-    ("sarsen_bucket_replication_skipped_versions", GAUGE, "Versions that the latest scan found no rule to send.", |it| it.skipped),
+    ("minio_bucket_replication_sent_count", COUNTER, "Changes replicated to the target.", |target| target.stats.replication_count),
+    ("minio_bucket_replication_sent_bytes", COUNTER, "Bytes of the versions sent to the target.", |target| target.stats.completed_replication_size),
+    ("minio_bucket_replication_total_failed_count", COUNTER, "Failed attempts.", |target| target.stats.failed.totals.count),
+    ("minio_bucket_replication_total_failed_bytes", COUNTER, "Bytes of failed attempts.", |target| target.stats.failed.totals.bytes),
+    ("minio_bucket_replication_last_minute_failed_count", GAUGE, "Failed attempts in the last minute.", |target| target.stats.failed.last_minute.count),
+    ("minio_bucket_replication_last_minute_failed_bytes", GAUGE, "Bytes of failed attempts in the last minute.", |target| target.stats.failed.last_minute.bytes),
+    ("minio_bucket_replication_last_hour_failed_count", GAUGE, "Failed attempts in the last hour.", |target| target.stats.failed.last_hour.count),
+    ("minio_bucket_replication_last_hour_failed_bytes", GAUGE, "Bytes of failed attempts in the last hour.", |target| target.stats.failed.last_hour.bytes),
+    ("minio_bucket_replication_latency_ms", GAUGE, "Average response time of the target's health checks.", |target| target.latency.avg / 1_000_000),
+    ("sarsen_bucket_replication_backlog_count", GAUGE, "Changes queued for the target.", |target| target.stats.pending_replication_count),
+    ("sarsen_bucket_replication_lag_seconds", GAUGE, "Age of the oldest queued change.", |target| target.stats.lag_seconds),
+    ("sarsen_bucket_replication_overflow_total", COUNTER, "Changes that did not fit into the queue.", |target| target.stats.overflow_count),
+    ("sarsen_bucket_replication_target_online", GAUGE, "1 if this node reaches the target.", |target| target.is_online.into()),
+    ("sarsen_bucket_replication_scan_running", GAUGE, "1 while a scan looks for versions that the target lacks.", |target| target.is_scanning.into()),
+    ("sarsen_bucket_replication_failed_versions", GAUGE, "Versions that failed in the last scan; at least 1 if one has failed since.", |target| target.missed.versions),
+    ("sarsen_bucket_replication_missed_deletions", GAUGE, "1 if the target may have missed the deletion of a version.", |target| target.missed.deletions.into()),
+    ("sarsen_bucket_replication_skipped_versions", GAUGE, "Versions that the latest scan found no rule to send.", |target| target.skipped),
 ];
 
 /// Writes the metrics of the targets of one bucket, or of all.
 pub(super) fn write(page: &mut Page, targets: &[TargetReport], bucket: Option<&str>) {
     for (name, kind, help, value) in FAMILIES {
-        let is_selected = |it: &&TargetReport| bucket.is_none_or(|name| name == it.bucket);
-        let to_sample = |it: &TargetReport| {
+        let is_selected = |target: &&TargetReport| bucket.is_none_or(|name| name == target.bucket);
+        let to_sample = |target: &TargetReport| {
             sample(
-                &[("bucket", &it.bucket), ("targetArn", &it.arn)],
-                value(it) as f64,
+                &[("bucket", &target.bucket), ("targetArn", &target.arn)],
+                value(target) as f64,
             )
         };
         page.family(

@@ -46,16 +46,18 @@ impl StateUsage {
         let is_in = |name| {
             (
                 name,
-                rollout.is_some_and(|it| it.status_name() == name).into(),
+                rollout
+                    .is_some_and(|rollout| rollout.status_name() == name)
+                    .into(),
             )
         };
         gauges.rollout = ["staging", "running", "paused", "halted"].map(is_in).into();
-        let nodes = || rollout.iter().flat_map(|it| it.nodes.values());
+        let nodes = || rollout.iter().flat_map(|rollout| rollout.nodes.values());
         gauges.rollout_nodes = vec![
             ("total", nodes().count() as u64),
             (
                 "done",
-                nodes().filter(|it| it.phase == Phase::Done).count() as u64,
+                nodes().filter(|node| node.phase == Phase::Done).count() as u64,
             ),
             ("drained", state.rollouts.drained.len() as u64),
         ];

@@ -57,22 +57,23 @@ const DISTRIBUTIONS: [Distribution; 2] = [
         "objects_size_distribution",
         "Objects by size.",
         &ObjectDistribution::SIZE_RANGES,
-        |it| &it.sizes,
+        |distribution| &distribution.sizes,
     ),
     (
         "objects_version_distribution",
         "Keys by number of versions.",
         &ObjectDistribution::VERSION_RANGES,
-        |it| &it.versions,
+        |distribution| &distribution.versions,
     ),
 ];
 
 impl Usage {
     /// Writes the time since the last count, under the names of the page's version.
     fn write_age(&self, page: &mut Page, v2_name: &str, v3_names: &[&str]) {
-        let (names, age) = match page.is_v3() {
-            true => (v3_names, self.age.as_secs_f64()),
-            false => (&[v2_name][..], self.age.as_nanos() as f64),
+        let (names, age) = if page.is_v3() {
+            (v3_names, self.age.as_secs_f64())
+        } else {
+            (&[v2_name][..], self.age.as_nanos() as f64)
         };
         for name in names {
             let help = "Time since bucket usage was last counted.";
@@ -87,7 +88,9 @@ impl Usage {
             page.gauge(&format!("minio_cluster_usage_{suffix}"), help, sum);
         }
         let mut total = ObjectDistribution::default();
-        self.buckets.iter().for_each(|it| total += it.distribution);
+        self.buckets
+            .iter()
+            .for_each(|bucket| total += bucket.distribution);
         for (suffix, help, ranges, counts) in DISTRIBUTIONS {
             let samples = ranges.iter().zip(counts(&total));
             let samples =

@@ -69,7 +69,10 @@ pub(super) fn rename(v2_name: &str) -> Option<&'static str> {
         return Some(TTFB);
     }
     let name = v2_name.strip_prefix("minio_")?;
-    RENAMES.iter().find(|it| it.0 == name).map(|it| it.1)
+    RENAMES
+        .iter()
+        .find(|rename| rename.0 == name)
+        .map(|rename| rename.1)
 }
 
 /// Converts the labels of a metric.

@@ -41,9 +41,10 @@ impl AuditEvent {
         mut tags: Value,
         error: Option<String>,
     ) -> Self {
-        tags["authentication"] = match key.is_cluster_secret() {
-            true => "cluster-secret".into(),
-            false => "root-credential".into(),
+        tags["authentication"] = if key.is_cluster_secret() {
+            "cluster-secret".into()
+        } else {
+            "root-credential".into()
         };
         Self {
             name,

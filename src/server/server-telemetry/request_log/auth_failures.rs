@@ -75,7 +75,7 @@ impl AuthFailures {
         let connection: Option<VerifiedClient> = request.extensions_mut().remove();
         let is_verified = connection
             .as_ref()
-            .is_some_and(|it| *it.0.lock() == Some(from));
+            .is_some_and(|verified| *verified.0.lock() == Some(from));
         if !is_verified {
             let delay = self.throttle.delay(from);
             if !delay.is_zero() && may_have_credentials(request) {
@@ -151,7 +151,11 @@ impl AuthFailures {
 impl Attempt<'_> {
     /// Records the outcome that the handler reports.
     pub(super) fn finish(mut self, outcome: Option<&RequestInfo>) {
-        let is_external = self.external.take().and_then(|it| it.name()).is_some();
+        let is_external = self
+            .external
+            .take()
+            .and_then(|external| external.name())
+            .is_some();
         let Some(outcome) = outcome else { return };
         if let (Some(name), Some(reason)) = (&outcome.failed_login, outcome.error_code) {
             let cost = match reason {
@@ -179,7 +183,7 @@ impl Attempt<'_> {
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
         // A rejection takes longer than a success, so a guesser need not wait for it.
-        if let Some(name) = self.external.take().and_then(|it| it.name()) {
+        if let Some(name) = self.external.take().and_then(|external| external.name()) {
             self.failures
                 .record(self.from, DISCONNECTED_REASON, &name, EXTERNAL_FAILURE_COST);
         }
@@ -279,7 +283,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn password_guesses_are_slowed_even_if_the_client_does_not_wait() {
         for waits in [true, false] {
-            let (failures, started) = (AuthFailures::default(), Instant::now());
+            let failures = AuthFailures::default();
+            let started = Instant::now();
             for _ in 0..100 {
                 let mut request = request("POST", "/?Action=AssumeRoleWithLDAPIdentity");
                 let attempt = failures.begin(&mut request, FROM).await;

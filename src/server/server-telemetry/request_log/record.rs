@@ -179,7 +179,8 @@ impl RequestRecord {
 
     /// Formats the record as a trace event.
     pub fn to_trace(&self, node: &NodeContext) -> TraceEntry {
-        let (at, path) = (iso8601(self.received_at), self.uri.path());
+        let at = iso8601(self.received_at);
+        let path = self.uri.path();
         let duration = nanos(self.duration);
         let ended = Timestamp::from_millis(self.received_at.as_millis() + duration / 1_000_000);
         let http = HttpTrace {
@@ -228,7 +229,8 @@ impl RequestRecord {
             .status
             .canonical_reason()
             .unwrap_or("Client Closed Request");
-        let (first_byte, duration) = (nanos(self.first_byte), nanos(self.duration));
+        let first_byte = nanos(self.first_byte);
+        let duration = nanos(self.duration);
         let session = self.outcome.ctx.as_ref();
         let session = session.and_then(|requester| requester.identity().session());
         let claims = session.map(|session| {

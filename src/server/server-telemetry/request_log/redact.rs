@@ -36,9 +36,10 @@ pub(super) fn capitalize(word: &str) -> String {
 pub(super) fn headers(source: &HeaderMap) -> Headers {
     let entries = source.keys().map(|name| {
         let values = source.get_all(name).iter();
-        let values = values.map(|value| match is_secret(name.as_str()) {
-            true => REDACTED.to_owned(),
-            false => {
+        let values = values.map(|value| {
+            if is_secret(name.as_str()) {
+                REDACTED.to_owned()
+            } else {
                 let text = String::from_utf8_lossy(value.as_bytes());
                 // The referrer may be a presigned URL, so its query is dropped.
                 let end = text.find('?').filter(|_| *name == REFERER);

@@ -77,9 +77,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn guesses_are_limited_to_the_drain_rate_or_one_per_connection_and_delay() {
         for (connections, per_second) in [(1, 10), (20, 10), (1000, 200)] {
-            let (throttle, from) = (Throttle::default(), address("192.0.2.1"));
+            let throttle = Throttle::default();
+            let from = address("192.0.2.1");
             (0..1000).for_each(|_| throttle.charge(from, COST));
-            let (started, mut guesses) = (Instant::now(), 0);
+            let started = Instant::now();
+            let mut guesses = 0;
             while started.elapsed() < Duration::from_secs(100) {
                 sleep(throttle.delay(from)).await;
                 (0..connections).for_each(|_| throttle.charge(from, COST));
@@ -91,7 +93,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_delay_starts_after_the_allowance_and_is_bounded() {
-        let (throttle, from) = (Throttle::default(), address("192.0.2.1"));
+        let throttle = Throttle::default();
+        let from = address("192.0.2.1");
         (0..300).for_each(|_| throttle.charge(from, COST));
         assert_eq!(throttle.delay(from), Duration::ZERO);
         throttle.charge(from, COST);

@@ -69,7 +69,8 @@ async fn change(iam: &Iam, change: IdentityChange) {
 }
 
 async fn assign(iam: &Iam, policy: &str) {
-    let (target, mode) = (PolicyTarget::User("eve".to_owned()), AssignMode::Attach);
+    let target = PolicyTarget::User("eve".to_owned());
+    let mode = AssignMode::Attach;
     let policies = BTreeSet::from([policy.to_owned()]);
     change(
         iam,
@@ -90,7 +91,8 @@ async fn authenticate(
     token: Option<&str>,
     now_ms: u64,
 ) -> Result<AuthenticatedRequest, ErrorCode> {
-    let (method, now) = (Method::GET, Timestamp::from_millis(now_ms));
+    let method = Method::GET;
+    let now = Timestamp::from_millis(now_ms);
     let mut headers = HeaderMap::new();
     headers.insert("host", HeaderValue::from_static("a"));
     if let Some(token) = token {
@@ -105,7 +107,8 @@ async fn authenticate(
         query: "",
         headers: &headers,
     };
-    let (domains, endpoint) = (Domains::default(), Endpoint::s3(None));
+    let domains = Domains::default();
+    let endpoint = Endpoint::s3(None);
     let authenticated = iam.authenticate(&view, &domains, endpoint, now).await;
     authenticated.map_err(|error| error.code)
 }

@@ -65,14 +65,16 @@ async fn create_users(cluster_state: &ClusterState) {
         replaces: None,
     };
     cluster_state.propose(root).await.expect("a root");
-    let (credential, enabled) = (credential(USER, SECRET), true);
+    let credential = credential(USER, SECRET);
+    let enabled = true;
     let user = IdentityChange::SetUser {
         credential,
         enabled,
     };
     change(cluster_state, user).await;
     for group in 0..GROUPS {
-        let (group, users) = (group.to_string(), BTreeSet::from([USER.to_owned()]));
+        let group = group.to_string();
+        let users = BTreeSet::from([USER.to_owned()]);
         change(
             cluster_state,
             IdentityChange::AddGroupMembers { group, users },
@@ -123,7 +125,8 @@ async fn attach_policies(cluster_state: &ClusterState, resource: ResourcePattern
 
 /// Returns the context of a request signed by the user.
 async fn request_context(iam: &Iam) -> RequestContext {
-    let (method, now) = (Method::GET, Timestamp::from_millis(1_800_000_000_000));
+    let method = Method::GET;
+    let now = Timestamp::from_millis(1_800_000_000_000);
     let mut headers = HeaderMap::new();
     headers.insert("host", HeaderValue::from_static("a"));
     let key = AccessKey::parse(USER).expect("a key");
@@ -135,7 +138,8 @@ async fn request_context(iam: &Iam) -> RequestContext {
         query: "",
         headers: &headers,
     };
-    let (domains, endpoint) = (Domains::default(), Endpoint::s3(None));
+    let domains = Domains::default();
+    let endpoint = Endpoint::s3(None);
     let authenticated = iam.authenticate(&view, &domains, endpoint, now).await;
     let authenticated = authenticated.unwrap_or_else(|error| panic!("{error:?}"));
     iam.request_context(&authenticated, || {
@@ -174,7 +178,8 @@ async fn main() {
         create_users(&cluster_state).await;
         attach_policies(&cluster_state, resource).await;
         let iam = Iam::new(Arc::clone(&cluster_state), None);
-        let (ctx, state) = (request_context(&iam).await, cluster_state.view());
+        let ctx = request_context(&iam).await;
+        let state = cluster_state.view();
         let bucket = BucketName::parse(bucket).expect("a bucket");
         let key = ObjectKey::parse("logs/500/2026/12/19.json").expect("a key");
         let object = Resource::Object(bucket, key);

@@ -59,7 +59,8 @@ async fn source_is_queried_after_expiry_and_for_new_generation() {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_callers_share_failure_which_is_not_cached() {
-    let (cache, calls) = (Cache::<u8, u8>::new(EXPIRY), Cell::new(0));
+    let cache = Cache::<u8, u8>::new(EXPIRY);
+    let calls = Cell::new(0);
     let fail = || async {
         calls.set(calls.get() + 1);
         sleep(Duration::from_secs(5)).await;
@@ -72,7 +73,8 @@ async fn concurrent_callers_share_failure_which_is_not_cached() {
 
 #[tokio::test(start_paused = true)]
 async fn the_cache_is_bounded_in_number_and_age() {
-    let (cache, value) = (Cache::new(EXPIRY), Arc::new(()));
+    let cache = Cache::new(EXPIRY);
+    let value = Arc::new(());
     for key in 0..2 * ENTRIES_MAX {
         cache
             .get_or_load(&key, async { Ok(Arc::clone(&value)) })

@@ -89,7 +89,8 @@ impl Aws {
         if let Some(token) = &credentials.session_token {
             request = request.header("x-amz-security-token", token.reveal());
         }
-        let (id, secret) = (credentials.access_key, credentials.secret_key);
+        let id = credentials.access_key;
+        let secret = credentials.secret_key;
         let mut signer = Signer::for_service(id, secret, &self.config.region, self.service);
         let hash = PayloadHash::Sha256(sha256(&request.body));
         signer.sign(&request.method, "/", "", &mut request.headers, hash, now());

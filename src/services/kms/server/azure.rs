@@ -158,7 +158,8 @@ impl SecretStore for KeyVault {
     }
 
     async fn names(&self) -> Result<Vec<String>, Error> {
-        let (mut names, mut target) = (Vec::new(), format!("/secrets?{API_VERSION}"));
+        let mut names = Vec::new();
+        let mut target = format!("/secrets?{API_VERSION}");
         loop {
             let page = self.send(Request::get(target)).await?.check_status()?;
             let secrets = page.list_field("/value", "/id").map(last_segment);

@@ -189,7 +189,8 @@ impl SecretStore for SecretManager {
     }
 
     async fn names(&self) -> Result<Vec<String>, Error> {
-        let (mut names, mut target) = (Vec::new(), self.secrets.clone());
+        let mut names = Vec::new();
+        let mut target = self.secrets.clone();
         loop {
             let page = self.send(Request::get(target)).await?.check_status()?;
             let secrets = page.list_field("/secrets", "/name").map(last_segment);

@@ -45,9 +45,10 @@ impl<S: SecretStore> VendorApi for S {
 
     async fn generate(&self, name: KeyName<'_>, context: &[u8]) -> Result<GeneratedKey, Error> {
         let newest = self.read(name, None).await?;
-        match is_valid_version_id(&newest.id) {
-            true => Ok(newest.key.generate(&newest.id, context)),
-            false => Err(malformed("version")),
+        if is_valid_version_id(&newest.id) {
+            Ok(newest.key.generate(&newest.id, context))
+        } else {
+            Err(malformed("version"))
         }
     }
 
@@ -90,9 +91,10 @@ pub(super) struct History<'a>(&'a str);
 
 impl<'a> History<'a> {
     pub(super) fn parse(text: &'a str) -> Result<Self, Error> {
-        match text.split(',').all(|key| Key::from_base64(key).is_some()) {
-            true => Ok(Self(text)),
-            false => Err(malformed("master key")),
+        if text.split(',').all(|key| Key::from_base64(key).is_some()) {
+            Ok(Self(text))
+        } else {
+            Err(malformed("master key"))
         }
     }
 

@@ -105,7 +105,8 @@ impl Vault {
                 role_id,
                 secret_id,
             } => {
-                let (role, secret) = (role_id.read().await?, secret_id.read().await?);
+                let role = role_id.read().await?;
+                let secret = secret_id.read().await?;
                 (
                     mount,
                     json!({ "role_id": role.reveal(), "secret_id": secret.reveal() }),

@@ -114,7 +114,8 @@ async fn bucket_is_deleted_before_its_uploads_are_aborted() {
     };
     cluster_state.propose(create).await.unwrap();
     let bucket = cluster_state.view().buckets.get("abc").unwrap().id();
-    let (key, now) = (ObjectKey::parse("k").unwrap(), Timestamp::from_millis(1));
+    let key = ObjectKey::parse("k").unwrap();
+    let now = Timestamp::from_millis(1);
     let new = NewUpload {
         metadata: ObjectMetadata::default(),
         class: StorageClass::Standard,
@@ -208,7 +209,8 @@ async fn tombstones_are_collected_without_a_restart() {
         Arc::clone(&store),
         Arc::clone(stats),
     ));
-    let (bucket, now) = (BucketId::from_u64(1), Timestamp::from_millis(1));
+    let bucket = BucketId::from_u64(1);
+    let now = Timestamp::from_millis(1);
     let put = PutParams {
         versioning: Versioning::Off,
         preconditions: Preconditions::Unconditional,
@@ -226,7 +228,8 @@ async fn tombstones_are_collected_without_a_restart() {
         context: None,
     };
     for number in 0..10_000 {
-        let (key, mut body) = (ObjectKey::parse(&number.to_string()).unwrap(), Bytes::new());
+        let key = ObjectKey::parse(&number.to_string()).unwrap();
+        let mut body = Bytes::new();
         store.put(bucket, &key, &put, &mut body).await.unwrap();
         store.delete(bucket, &key, &delete).await.unwrap();
     }

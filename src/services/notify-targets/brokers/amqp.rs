@@ -148,7 +148,8 @@ impl Settings {
                 nowait: self.no_wait,
             };
             let kind = self.exchange_type.clone().map(ExchangeKind::Custom);
-            let (name, kind) = (self.exchange.as_str().into(), kind.unwrap_or_default());
+            let name = self.exchange.as_str().into();
+            let kind = kind.unwrap_or_default();
             let declare = channel.exchange_declare(name, kind, options, FieldTable::default());
             declare.await?;
         }
@@ -179,7 +180,8 @@ impl Connection for Publisher {
         window: &'a [&Message],
     ) -> BoxFuture<'a, io::Result<Vec<Outcome>>> {
         Box::pin(async move {
-            let (settings, mut confirms) = (&self.settings, Vec::new());
+            let settings = &self.settings;
+            let mut confirms = Vec::new();
             let options = BasicPublishOptions {
                 mandatory: true,
                 immediate: false,
@@ -195,7 +197,8 @@ impl Connection for Publisher {
                 );
                 confirms.push(confirm.await.map_err(client_error)?);
             }
-            let (mut outcomes, mut is_returned) = (Vec::new(), false);
+            let mut outcomes = Vec::new();
+            let mut is_returned = false;
             for confirm in confirms {
                 let confirmation = confirm.await.map_err(client_error)?;
                 outcomes.push(match confirmation {

@@ -241,14 +241,14 @@ impl Settings {
             let mut partitions: BTreeMap<i32, Vec<&Message>> = BTreeMap::new();
             for Pending {
                 message, partition, ..
-            } in chunk.iter().map(|it| &**it)
+            } in chunk.iter().map(|pending| &**pending)
             {
                 partitions.entry(*partition).or_default().push(message);
             }
             let results = self.produce(&link, &partitions).await?;
             for Pending {
                 partition, outcome, ..
-            } in chunk.iter_mut().map(|it| &mut **it)
+            } in chunk.iter_mut().map(|pending| &mut **pending)
             {
                 *outcome = results.get(partition).map(|result| match result {
                     None => Ok(()),
@@ -359,7 +359,9 @@ impl Producer {
         }
         self.links
             .retain(|address, _| leaders.iter().flatten().any(|leader| leader == address));
-        (self.leaders, self.refreshed_at, self.is_stale) = (leaders, Instant::now(), false);
+        self.leaders = leaders;
+        self.refreshed_at = Instant::now();
+        self.is_stale = false;
         Ok(())
     }
 
@@ -381,7 +383,9 @@ impl Producer {
                 by_leader.entry(leader).or_default().push(entry);
             }
         }
-        let (settings, dialer, mut sends) = (&self.settings, &self.dialer, Vec::new());
+        let settings = &self.settings;
+        let dialer = &self.dialer;
+        let mut sends = Vec::new();
         for (leader, mut entries) in by_leader {
             let idle = self.links.remove(leader);
             sends.push(with_timeout(LEADER_TIMEOUT, async move {

@@ -92,7 +92,8 @@ impl Settings {
             .set_inflight(IN_FLIGHT_MAX)
             .set_max_packet_size(INCOMING_PACKET_LEN_MAX, OUTGOING_PACKET_LEN_MAX)
             .set_socket_connector(move |_, _| {
-                let (dialer, address) = (dialer.clone(), address.clone());
+                let dialer = dialer.clone();
+                let address = address.clone();
                 async move { dialer.connect(&address).await }
             });
         if let Some((user, password)) = self.credentials.clone() {
@@ -124,7 +125,8 @@ impl Settings {
 impl Publisher {
     /// Publishes and waits for the acknowledgements. Returns `None` if the driver has stopped.
     async fn publish_all(&mut self, window: &[&Message]) -> Option<()> {
-        let (topic, mut notices) = (&self.settings.topic, Vec::new());
+        let topic = &self.settings.topic;
+        let mut notices = Vec::new();
         for message in window {
             let options = PublishOptions::new(self.settings.qos);
             let notice = self

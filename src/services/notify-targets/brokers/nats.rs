@@ -202,7 +202,8 @@ impl Publisher {
     }
 
     async fn publish_jetstream(&mut self, window: &[&Message]) -> io::Result<Vec<Outcome>> {
-        let (client, subject) = (&self.client, &self.settings.subject);
+        let client = &self.client;
+        let subject = &self.settings.subject;
         let requests = window.iter().map(|message| store(client, subject, message));
         tokio::select! {
             outcomes = try_join_all(requests) => outcomes,
@@ -268,9 +269,10 @@ impl Connection for Publisher {
         &'a mut self,
         window: &'a [&Message],
     ) -> BoxFuture<'a, io::Result<Vec<Outcome>>> {
-        match self.settings.is_jetstream {
-            true => Box::pin(self.publish_jetstream(window)),
-            false => Box::pin(self.publish_core(window)),
+        if self.settings.is_jetstream {
+            Box::pin(self.publish_jetstream(window))
+        } else {
+            Box::pin(self.publish_core(window))
         }
     }
 
@@ -286,7 +288,8 @@ impl Connection for Publisher {
                 response = self.client.request("$JS.API.STREAM.NAMES", query.into()) => response.ok(),
                 _ = next_error(&mut self.events) => None,
             };
-            let names = response.and_then(|it| serde_json::from_slice::<Value>(&it.payload).ok());
+            let names = response
+                .and_then(|response| serde_json::from_slice::<Value>(&response.payload).ok());
             match names {
                 Some(names) if names["error"].is_null() && names["total"] == 0 => {
                     Err(no_stream(subject))

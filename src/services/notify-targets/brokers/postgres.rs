@@ -174,16 +174,18 @@ fn parse_tls(parameters: Values<'_>) -> Result<(SslMode, TlsSettings), SettingEr
 
 /// Returns whether `text` is `[SCHEMA.]TABLE`, where each part is a plain or quoted identifier.
 fn is_table_name(text: &str) -> bool {
-    let is_identifier =
-        |part: &str| match part.strip_prefix('"').and_then(|it| it.strip_suffix('"')) {
-            Some(quoted) => !quoted.is_empty() && !quoted.contains(['"', '\0']),
-            None => {
-                part.starts_with(|first: char| first.is_alphabetic() || first == '_')
-                    && part
-                        .chars()
-                        .all(|letter| letter.is_alphanumeric() || "_$".contains(letter))
-            }
-        };
+    let is_identifier = |part: &str| match part
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'))
+    {
+        Some(quoted) => !quoted.is_empty() && !quoted.contains(['"', '\0']),
+        None => {
+            part.starts_with(|first: char| first.is_alphabetic() || first == '_')
+                && part
+                    .chars()
+                    .all(|letter| letter.is_alphanumeric() || "_$".contains(letter))
+        }
+    };
     is_identifier(text) || text.splitn(2, '.').all(is_identifier)
 }
 
@@ -237,7 +239,9 @@ impl Writer {
     /// Commits a window with one statement. The statement is unnamed, so that it also works
     /// through a connection pooler.
     async fn write(&self, window: &[&Message]) -> Result<(), tokio_postgres::Error> {
-        let (mut labels, mut documents, mut removed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut labels = Vec::new();
+        let mut documents = Vec::new();
+        let mut removed = Vec::new();
         let Settings { table, format, .. } = &self.settings;
         for message in window {
             let (label, record) = match (format, &message.namespace) {
@@ -290,11 +294,14 @@ impl Connection for Writer {
             let Some(cause) = cause.filter(|cause| ENCODING_ERRORS.contains(cause.code())) else {
                 return Err(client_error(error));
             };
-            let outcome = |message: &&Message| match contains_nul(message) {
-                true => Err(SendError::Rejected(
-                    "PostgreSQL cannot store a NUL character".to_owned(),
-                )),
-                false => Err(SendError::Refused(cause.message().to_owned())),
+            let outcome = |message: &&Message| {
+                if contains_nul(message) {
+                    Err(SendError::Rejected(
+                        "PostgreSQL cannot store a NUL character".to_owned(),
+                    ))
+                } else {
+                    Err(SendError::Refused(cause.message().to_owned()))
+                }
             };
             Ok(window.iter().map(outcome).collect())
         })

@@ -78,7 +78,8 @@ impl Connection for Writer {
         window: &'a [&Message],
     ) -> BoxFuture<'a, io::Result<Vec<Outcome>>> {
         Box::pin(async move {
-            let (key, mut pipeline) = (&self.settings.key, redis::pipe());
+            let key = &self.settings.key;
+            let mut pipeline = redis::pipe();
             for message in window {
                 match (self.settings.format, &message.namespace) {
                     (EventFormat::Access, _) => pipeline.rpush(key, access_entry(message)),
@@ -100,18 +101,20 @@ impl Connection for Writer {
 
     fn verify(&mut self) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
-            let (key, mut command) = (&self.settings.key, redis::cmd("TYPE"));
+            let key = &self.settings.key;
+            let mut command = redis::cmd("TYPE");
             let found = command.arg(key).query_async(&mut self.connection).await;
             let found: String = found.map_err(client_error)?;
             let expected = match self.settings.format {
                 EventFormat::Namespace => "hash",
                 EventFormat::Access => "list",
             };
-            match found == "none" || found == expected {
-                true => Ok(()),
-                false => Err(io::Error::other(format!(
+            if found == "none" || found == expected {
+                Ok(())
+            } else {
+                Err(io::Error::other(format!(
                     "key {key} holds a {found}, but this format needs a {expected}: use another key"
-                ))),
+                )))
             }
         })
     }

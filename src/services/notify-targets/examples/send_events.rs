@@ -40,14 +40,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
     for line in stdin().lines() {
         let payloads: Vec<Value> = serde_json::from_str(&line?)?;
         let batch: Vec<Message> = payloads.iter().map(to_message).collect();
-        let results = match batch.is_empty() {
-            true => vec![
+        let results = if batch.is_empty() {
+            vec![
                 target
                     .check()
                     .await
                     .map_err(|error| SendError::Unavailable(error.to_string())),
-            ],
-            false => target.send(&batch).await,
+            ]
+        } else {
+            target.send(&batch).await
         };
         let describe = |result| match result {
             Ok(()) => "ok".to_owned(),
@@ -64,7 +65,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 fn to_message(payload: &Value) -> Message {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let record = &payload["Records"][0];
-    let (event_name, encoded) = (text(&payload["EventName"]), record.to_string().into());
+    let event_name = text(&payload["EventName"]);
+    let encoded = record.to_string().into();
     Message {
         namespace: NamespaceChange::of_event(&event_name, &encoded),
         event_name,

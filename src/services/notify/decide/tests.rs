@@ -65,7 +65,7 @@ fn overlapping_rules_select_each_target_once() {
         rule("A:webhook", "s3:ObjectCreated:Put", "in/"),
         rule("a:unknown", "s3:ObjectCreated:*", ""),
     ];
-    let ids = Vec::from_iter(target_names(&rules).map(|it| it.queue_id()));
+    let ids = Vec::from_iter(target_names(&rules).map(|name| name.queue_id()));
     assert_eq!(matching_targets(&rules, EventName::Put, "in/k"), ids[..2]);
     assert_eq!(matching_targets(&rules, EventName::Put, "k"), ids[..1]);
     assert_eq!(matching_targets(&rules, EventName::Copy, "in/k"), ids[..1]);
@@ -92,7 +92,7 @@ fn only_lock_changes_are_exempt_from_rejection() {
         when_full,
     };
     let is_exempt =
-        |it: &_| backlog_limit(Some(limit(WhenFull::Refuse)), *it) == limit(WhenFull::Drop);
+        |name: &_| backlog_limit(Some(limit(WhenFull::Refuse)), *name) == limit(WhenFull::Drop);
     let exempt = Vec::from_iter(EventName::ALL.iter().copied().filter(is_exempt));
     assert_eq!(exempt, [EventName::PutRetention, EventName::PutLegalHold]);
 }
@@ -135,7 +135,8 @@ fn effect(kind: ChangeKind, current: &CurrentVersion) -> NamespaceChange {
     let occurrence = Occurrence::of_change(&change, "b").unwrap();
     let stored = Event::of_change(&occurrence, &change, Timestamp::from_millis(0)).encode_to_vec();
     let event = Event::decode(&stored[..]).unwrap();
-    let render = |it: &Event| format!("{} {} {}", it.name, it.size, it.sequencer[15]).into();
+    let render =
+        |event: &Event| format!("{} {} {}", event.name, event.size, event.sequencer[15]).into();
     namespace_change(&event, &render(&event), render)
 }
 

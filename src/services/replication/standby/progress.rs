@@ -32,29 +32,29 @@ pub(crate) fn assess(
 ) -> SiteProgress {
     let mut progress = SiteProgress::default();
     let mut complete_ms = started_ms;
-    for queue in queues.iter().filter(|it| it.oldest_ms.is_some()) {
+    for queue in queues.iter().filter(|queue| queue.oldest_ms.is_some()) {
         complete_ms = complete_ms.min(queue.oldest_ms.unwrap_or(0));
         progress.queued += queue.pending;
         if progress.error.is_empty() {
             progress.error.clone_from(&queue.error);
         }
     }
-    let loaded: BTreeSet<_> = queues.iter().flat_map(|it| &it.leases).collect();
-    let mut leases = (0..).zip(state.leases.iter().map(|it| it.epoch().as_u64()));
+    let loaded: BTreeSet<_> = queues.iter().flat_map(|queue| &queue.leases).collect();
+    let mut leases = (0..).zip(state.leases.iter().map(|lease| lease.epoch().as_u64()));
     if state.leases.is_empty() || !leases.all(|lease| loaded.contains(&lease)) {
         complete_ms = 0;
         progress.error = "some nodes have not reported their queues".to_owned();
     }
     for (name, bucket) in state.buckets.iter().filter(|(name, _)| !is_excluded(name)) {
         let target = bucket.standby_target();
-        if target.is_none_or(|it| it.is_catching_up()) {
+        if target.is_none_or(|target| target.is_catching_up()) {
             complete_ms = complete_ms.min(bucket.created_ms);
             progress.scanning_buckets += 1;
             progress.scanned += target
-                .and_then(|it| it.running_scan())
-                .map_or(0, |it| it.scanned);
+                .and_then(|target| target.running_scan())
+                .map_or(0, |scan| scan.scanned);
         }
-        let missed = target.map(|it| it.missed).unwrap_or_default();
+        let missed = target.map(|target| target.missed).unwrap_or_default();
         if missed.versions > 0 {
             progress.exceptions.push(format!(
                 "bucket {name}: at least {} versions failed; `replicate backlog --full` lists them",
@@ -70,7 +70,7 @@ pub(crate) fn assess(
     }
     let since_ms = state.sites.standby.as_ref().map(|site| site.since_ms);
     progress.complete_ms = since_ms
-        .filter(|it| *it <= complete_ms)
+        .filter(|since_ms| *since_ms <= complete_ms)
         .map(|_| complete_ms);
     progress
 }

@@ -68,8 +68,8 @@ impl CopiedSettings {
     /// Returns the scopes that have changed since their last copy, or are due for another.
     pub(super) fn outdated(&mut self, state: &State, site: &StandbySite) -> Vec<Scope> {
         let now = Instant::now();
-        self.0.retain(|scope, it| {
-            now < it.expires && revision(scope, state).as_ref() == Some(&it.revision)
+        self.0.retain(|scope, entry| {
+            now < entry.expires && revision(scope, state).as_ref() == Some(&entry.revision)
         });
         let deleted = site
             .deleted_buckets
@@ -86,16 +86,16 @@ impl CopiedSettings {
         if site
             .deleted_buckets
             .iter()
-            .any(|it| !self.0.contains_key(&Scope::DeletedBucket(it.clone())))
+            .any(|name| !self.0.contains_key(&Scope::DeletedBucket(name.clone())))
         {
             self.0.remove(&Scope::ExtraBuckets);
         }
-        all.filter(|it| !self.0.contains_key(it) && revision(it, state).is_some())
+        all.filter(|scope| !self.0.contains_key(scope) && revision(scope, state).is_some())
             .collect()
     }
 
     pub(super) fn exceptions(&self) -> impl Iterator<Item = String> {
-        self.0.values().flat_map(|it| it.exceptions.clone())
+        self.0.values().flat_map(|entry| entry.exceptions.clone())
     }
 
     /// Returns whether a bucket is not copied, for a reason that is documented or reported.
@@ -108,7 +108,7 @@ impl CopiedSettings {
         let has_failed = |scope| {
             self.0
                 .get(&scope)
-                .is_some_and(|it| !it.exceptions.is_empty())
+                .is_some_and(|entry| !entry.exceptions.is_empty())
         };
         let mut scopes = [Scope::Bucket, Scope::DeletedBucket].into_iter();
         name == STATE_BUCKET
@@ -190,7 +190,7 @@ async fn find_extra_buckets(
             .sites
             .standby
             .iter()
-            .any(|it| it.deleted_buckets.contains::<str>(name))
+            .any(|site| site.deleted_buckets.contains::<str>(name))
     };
     let extra = names
         .iter()

@@ -95,8 +95,11 @@ pub(super) fn peek_header(bytes: &[u8]) -> Option<(Header, u64)> {
         return None;
     }
     let drive = DriveId::from_bytes(fields.array()?);
-    let (nonce, number, prev_crc) = (fields.u64()?, fields.u64()?, fields.u64()?);
-    let (len, body_len) = (fields.u32()?, fields.u32()?);
+    let nonce = fields.u64()?;
+    let number = fields.u64()?;
+    let prev_crc = fields.u64()?;
+    let len = fields.u32()?;
+    let body_len = fields.u32()?;
     let mut peers = [0; MAX_PEERS];
     for position in &mut peers {
         *position = fields.u64()?;

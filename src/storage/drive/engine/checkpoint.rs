@@ -100,7 +100,8 @@ impl Checkpointer {
     /// Returns the earliest log position from which a retained manifest would replay.
     pub(super) fn oldest_replay_position(&self) -> LogPosition {
         let checkpoint = self.checkpoint.lock();
-        let (previous, current) = (checkpoint.previous_replay, checkpoint.current.replay);
+        let previous = checkpoint.previous_replay;
+        let current = checkpoint.current.replay;
         std::cmp::min_by_key(previous, current, |position| position.next_batch)
     }
 
@@ -121,9 +122,10 @@ impl Checkpointer {
     pub(super) fn create_run(&self, id: RunId, max_entries: u64) -> Result<RunWriter, Error> {
         let path = run_path(&self.runs_dir, id);
         let writer = RunWriter::create(&path, id, &self.shared.run_keys, max_entries)?;
-        match self.shared.is_standalone() {
-            true => writer.with_copy(&copy_path(&path)),
-            false => Ok(writer),
+        if self.shared.is_standalone() {
+            writer.with_copy(&copy_path(&path))
+        } else {
+            Ok(writer)
         }
     }
 

@@ -125,12 +125,10 @@ impl PendingBatch {
         self.updates.clear();
         self.raised_fences.clear();
         self.freed.clear();
-        (
-            self.added_bytes,
-            self.commits,
-            self.drop_bytes,
-            self.file_removals,
-        ) = (0, 0, 0, 0);
+        self.added_bytes = 0;
+        self.commits = 0;
+        self.drop_bytes = 0;
+        self.file_removals = 0;
         self.prune_candidates.clear();
         self.published.clear();
         self.obsolete_files.clear();
@@ -423,7 +421,9 @@ impl Committer {
             Job::Prune(record_keys) if space < LogSpace::Low => {
                 self.pending.deferred_prunes.extend(record_keys);
             }
-            Job::Prune(record_keys) => record_keys.iter().for_each(|it| self.prune_superseded(it)),
+            Job::Prune(record_keys) => record_keys
+                .iter()
+                .for_each(|key| self.prune_superseded(key)),
             Job::Sync(_, reply_tx) => self.add_waiter(reply_tx, Ok(())),
             Job::Freeze(reply_tx) => self.pending.freeze_waiters.push(reply_tx),
         }

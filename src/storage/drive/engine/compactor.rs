@@ -79,8 +79,8 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool, review_interv
     let shared = &checkpointer.shared;
     let mut orphans = OrphanSweeper::new(shared, crashed);
     let mut compactor = Compactor::default();
-    let (mut next_review, mut reviews_left) =
-        (Instant::now() + review_interval, REVIEWS_AFTER_CHANGE);
+    let mut next_review = Instant::now() + review_interval;
+    let mut reviews_left = REVIEWS_AFTER_CHANGE;
     loop {
         let tick = if !compactor.retired.is_empty() {
             RETIRED_POLL_INTERVAL
@@ -99,7 +99,8 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool, review_interv
         remove_obsolete_files(shared);
         if reviews_left > 0 && Instant::now() >= next_review {
             compactor.review(checkpointer);
-            (next_review, reviews_left) = (Instant::now() + review_interval, reviews_left - 1);
+            next_review = Instant::now() + review_interval;
+            reviews_left -= 1;
         }
         let compaction_due = shared.tasks.with_state(|tasks| {
             tasks.compaction_due |= compactor.salvager.is_due();
@@ -115,9 +116,10 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool, review_interv
         if compaction_due {
             shared.tasks.update(|tasks| tasks.compacting = false);
         }
-        shared.shards.discard_stale(match shared.health.is_full() {
-            true => STAGED_FILE_TTL_WHEN_FULL,
-            false => STAGED_FILE_TTL,
+        shared.shards.discard_stale(if shared.health.is_full() {
+            STAGED_FILE_TTL_WHEN_FULL
+        } else {
+            STAGED_FILE_TTL
         });
         if orphans.step() {
             // Retry these segments with each sweep: heal may have rewritten their damaged records.
@@ -186,10 +188,8 @@ impl Compactor {
         let sealed = self.sealed_segments(shared);
         self.garbage.review_log(&sealed, is_quiet);
         self.garbage.review_index(&checkpointer.runs(), is_quiet);
-        let (settled, replay_start) = (
-            &self.garbage.settled_segments,
-            checkpointer.oldest_replay_position(),
-        );
+        let settled = &self.garbage.settled_segments;
+        let replay_start = checkpointer.oldest_replay_position();
         let is_blocked = |segment: &Arc<Segment>| {
             settled.contains(&segment.id) && !precedes(segment, replay_start)
         };
@@ -214,9 +214,10 @@ impl Compactor {
     }
 
     fn run_pass(&mut self, checkpointer: &Checkpointer) {
-        match checkpointer.shared.is_standalone() {
-            true => self.repair_runs(checkpointer),
-            false => self.salvager.salvage(checkpointer),
+        if checkpointer.shared.is_standalone() {
+            self.repair_runs(checkpointer);
+        } else {
+            self.salvager.salvage(checkpointer);
         }
         // While a block awaits its retry, these would fail on it and mark their inputs as damaged.
         if !self.salvager.is_waiting() {
@@ -324,10 +325,15 @@ impl Compactor {
                 || self.garbage.settled_segments.contains(&segment.id)
                 || is_sparse(segment) && !can_wait
         };
-        let due: Vec<u64> = segments.iter().filter(is_due).map(|it| it.id).collect();
-        match shared.is_low_on_space() || due.is_empty() && is_nearly_full(shared) {
-            true => self.pick_emptiest(shared, &segments).into_iter().collect(),
-            false => due,
+        let due: Vec<u64> = segments
+            .iter()
+            .filter(is_due)
+            .map(|segment| segment.id)
+            .collect();
+        if shared.is_low_on_space() || due.is_empty() && is_nearly_full(shared) {
+            self.pick_emptiest(shared, &segments).into_iter().collect()
+        } else {
+            due
         }
     }
 
@@ -475,7 +481,8 @@ fn merge_runs(
     } else {
         Depth::Above
     };
-    let (mut finder, mut visited) = (SupersededFinder::new(shared), 0_u64);
+    let mut finder = SupersededFinder::new(shared);
+    let mut visited = 0_u64;
     replace_runs(checkpointer, metas, |writer| {
         compact(inputs, depth, writer, |key, value| {
             visited += 1;
@@ -591,7 +598,8 @@ fn locate_live_records(shared: &EngineState, ids: &[u64]) -> Option<HashMap<u64,
         return None;
     }
     let mut live: HashMap<u64, Vec<u32>> = ids.iter().map(|id| (*id, Vec::new())).collect();
-    let (mut iter, mut visited) = (tree.iter_from(&keys::RECORDS_START).ok()?, 0_u64);
+    let mut iter = tree.iter_from(&keys::RECORDS_START).ok()?;
+    let mut visited = 0_u64;
     while let Some((_, value)) = iter.next_entry().ok()? {
         visited += 1;
         if visited.is_multiple_of(ENTRIES_PER_CHECK) && shared.tasks.with_state(|tasks| tasks.stop)
@@ -638,12 +646,13 @@ fn evacuate_by_index(shared: &EngineState, id: u64) -> Result<(), Error> {
         let repaired = read_batches(shared, &segment, 0..u64::MAX, |_| ControlFlow::Continue(()));
         repaired.map_err(|error| from_io(&error))?;
     }
-    let (mut moves, mut damaged) = (Vec::new(), Ok(()));
+    let mut moves = Vec::new();
+    let mut damaged = Ok(());
     let mut bytes = 0;
     let max_bytes = move_bytes(shared);
     while let Some((key, value)) = iter.next()? {
         let Some(value) =
-            index_value::decode_value(key, value).filter(|it| it.location.segment == id)
+            index_value::decode_value(key, value).filter(|value| value.location.segment == id)
         else {
             continue;
         };
@@ -691,13 +700,16 @@ fn evacuate_sequentially(shared: &EngineState, id: u64, live: Option<&[u32]>) ->
         .map_or(0, |segment| segment.used.load(Ordering::Relaxed));
     let mut reader = SegmentReader::new(&segment, shared.drive);
     reader.enable_repair(&shared.segments, 1);
-    let (mut pos, mut moves) = (u64::from(FIRST_BATCH_OFFSET), Vec::new());
-    let (mut bytes, mut found) = (0, 0);
+    let mut pos = u64::from(FIRST_BATCH_OFFSET);
+    let mut moves = Vec::new();
+    let mut bytes = 0;
+    let mut found = 0;
     let max_bytes = move_bytes(shared);
     while pos < end {
         let batch = reader.load(pos).map_err(|error| from_io_read(&error))?;
         let batch = batch.ok_or(Error::Corrupt("a log batch is damaged"))?;
-        let (next, batch) = (batch.end, batch.as_batch());
+        let next = batch.end;
+        let batch = batch.as_batch();
         let mut rest = batch.body;
         while !rest.is_empty() {
             let offset =
@@ -717,7 +729,8 @@ fn evacuate_sequentially(shared: &EngineState, id: u64, live: Option<&[u32]>) ->
                 .index_key();
             if live.is_some() || is_current(shared, &key, location)? {
                 let len = usize::try_from(location.bytes()).unwrap_or(usize::MAX);
-                (bytes, found) = (bytes + len, found + 1);
+                bytes += len;
+                found += 1;
                 moves.push(MovedRecord {
                     key,
                     location,
@@ -732,9 +745,10 @@ fn evacuate_sequentially(shared: &EngineState, id: u64, live: Option<&[u32]>) ->
         pos = next;
     }
     move_records(shared, moves)?;
-    match live.is_none_or(|live| live.len() == found) {
-        true => Ok(()),
-        false => Err(Error::Corrupt("a log segment lacks records of the index")),
+    if live.is_none_or(|live| live.len() == found) {
+        Ok(())
+    } else {
+        Err(Error::Corrupt("a log segment lacks records of the index"))
     }
 }
 

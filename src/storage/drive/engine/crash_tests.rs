@@ -511,7 +511,8 @@ fn corrupt_first_block(run: &Path) {
 #[test]
 fn damaged_index_block_is_discarded_and_rebuilt() {
     let dir = formatted_dir();
-    let (drive, runtime) = (open_drive(dir.path()), runtime());
+    let drive = open_drive(dir.path());
+    let runtime = runtime();
     runtime.block_on(put_600(&drive));
     drive.flush();
     corrupt_first_block(runs(&dir).first().unwrap());
@@ -548,7 +549,8 @@ fn damaged_index_block_is_discarded_and_rebuilt() {
 #[test]
 fn deleted_keys_stay_deleted_after_salvage() {
     let dir = formatted_dir();
-    let (drive, runtime) = (open_drive(dir.path()), runtime());
+    let drive = open_drive(dir.path());
+    let runtime = runtime();
     runtime.block_on(put_600(&drive));
     drive.flush();
     let first = runs(&dir);

@@ -68,7 +68,8 @@ async fn open_full_drive(disk: &TestMount) -> (LocalDrive, u64) {
 pub(super) fn tombstone(key: &str, sequence: u64) -> Commit {
     let mut commit = commit(key, sequence, 0);
     let record = std::sync::Arc::make_mut(&mut commit.record);
-    (record.header.kind, record.header.location) = (RecordKind::Tombstone, DataLocation::None);
+    record.header.kind = RecordKind::Tombstone;
+    record.header.location = DataLocation::None;
     commit.inline = None;
     commit
 }

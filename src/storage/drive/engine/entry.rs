@@ -208,7 +208,8 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(Entry<'_>, &[u8])> {
         }
         META => {
             let mut fields = FieldReader(entry.get(8..)?);
-            let (key, value) = (fields.len()?, fields.u32()?);
+            let key = fields.len()?;
+            let value = fields.u32()?;
             let key = fields.bytes(key)?;
             let value = match value {
                 u32::MAX => None,
@@ -323,7 +324,9 @@ mod tests {
                 .collect();
             let kind = (seed % 8) as u8;
             if let [first, _, _, _, low, high, ..] = &mut bytes[..] {
-                (*first, *low, *high) = (kind, (seed % 300) as u8, 0);
+                *first = kind;
+                *low = (seed % 300) as u8;
+                *high = 0;
             }
             decode(&bytes);
             if let Some(record) = EncryptedRecord::decode(&bytes) {

@@ -33,7 +33,7 @@ impl EngineState {
         let is_intact = self.health.rebuild_state() == RebuildState::InSync
             && self
                 .has_sampled_files(&marks)
-                .map_err(|it| self.track_error(it))?;
+                .map_err(|error| self.track_error(error))?;
         Ok(if is_intact {
             marks
         } else {
@@ -44,7 +44,8 @@ impl EngineState {
     /// Returns whether a sample of the records that `marks` cover have their files. Returns
     /// `false` if the time runs out before the first file is found.
     fn has_sampled_files(&self, marks: &HealWatermarks) -> Result<bool, Error> {
-        let (tree, started) = (self.tree(), Instant::now());
+        let tree = self.tree();
+        let started = Instant::now();
         let largest = tree.runs.iter().max_by_key(|run| run.meta().entries);
         let spread = largest.iter().flat_map(|run| run.spread_keys(POSITIONS));
         let spread = spread.filter(|key| *key > keys::RECORDS_START.as_slice());
@@ -63,8 +64,9 @@ impl EngineState {
                 let Some((key, value)) = iter.next_entry()?.filter(|_| files > 0) else {
                     break;
                 };
-                let is_covered = |it: &IndexValue| {
-                    marks.get(it.slot).is_some() && !marks.is_above(it.slot, key, &it.header)
+                let is_covered = |value: &IndexValue| {
+                    marks.get(value.slot).is_some()
+                        && !marks.is_above(value.slot, key, &value.header)
                 };
                 let value = value.and_then(|value| decode_value(key, value));
                 let Some(value) = value.filter(is_covered) else {

@@ -128,7 +128,8 @@ fn flush_one(checkpointer: &Checkpointer) -> Result<(), Error> {
     };
     let frozen = shared.tasks.with_state(|tasks| {
         let frozen = tasks.frozen.front()?;
-        let (segments, max_seq) = (frozen.segments.clone(), frozen.max_seq.clone());
+        let segments = frozen.segments.clone();
+        let max_seq = frozen.max_seq.clone();
         Some((frozen.end, frozen.frozen_at, segments, max_seq))
     });
     let Some((end, frozen_at, segments, max_seq)) = frozen else {

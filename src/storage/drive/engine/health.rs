@@ -129,7 +129,8 @@ impl Health {
 
     /// Logs when the drive becomes full or nearly full, and when it recovers.
     pub(super) fn log_space(&self, space: &DiskSpace) {
-        let (free_bytes, free_inodes) = (space.free, space.inodes_free);
+        let free_bytes = space.free;
+        let free_inodes = space.inodes_free;
         let used_percent = used_percent(space.capacity(), free_bytes);
         let full = self.is_full();
         match (self.logged_full.swap(full, Ordering::Relaxed), full) {

@@ -153,7 +153,8 @@ pub(super) fn decode_header(
         1 => StorageClass::Reduced,
         _ => return None,
     };
-    let (etag_form, version_form) = (fields.u8()?, fields.u8()?);
+    let etag_form = fields.u8()?;
+    let version_form = fields.u8()?;
     let geometry = Geometry::new(fields.u8()?, fields.u8()?).ok()?;
     let rotation = fields.u8()?;
     let parts = fields.u16()?;

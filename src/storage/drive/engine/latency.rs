@@ -55,7 +55,8 @@ mod tests {
 
     #[test]
     fn mean_covers_only_the_last_minute() {
-        let (window, start) = (LatencyWindow::default(), Instant::now());
+        let window = LatencyWindow::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         window.record(at(0), at(4));
         window.record(at(28), at(30));

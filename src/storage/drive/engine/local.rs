@@ -97,10 +97,8 @@ impl LocalDrive {
         if let Some(init) = opened.committer_init {
             let crashed = init.replay_bytes > 0;
             let committer = Committer::new(Arc::clone(&drive.shared), init);
-            let (for_flusher, for_compactor) = (
-                Arc::clone(&drive.checkpointer),
-                Arc::clone(&drive.checkpointer),
-            );
+            let for_flusher = Arc::clone(&drive.checkpointer);
+            let for_compactor = Arc::clone(&drive.checkpointer);
             drive.start_thread("commit", move || committer.run())?;
             drive.start_thread("flush", move || flusher::run(&for_flusher))?;
             let review_interval = drive.limits.review_interval;
@@ -217,9 +215,10 @@ impl LocalDrive {
     /// whether more remains. Otherwise it performs no I/O. A full count that fails is retried
     /// later.
     pub fn advance_usage_full_count(&self) -> DriveFuture<bool> {
-        match usage::is_full_count_due(&self.shared) {
-            true => self.submit_read(usage::advance_full_count),
-            false => Box::pin(ready(Ok(false))),
+        if usage::is_full_count_due(&self.shared) {
+            self.submit_read(usage::advance_full_count)
+        } else {
+            Box::pin(ready(Ok(false)))
         }
     }
 
@@ -462,7 +461,8 @@ impl LocalDrive {
         }
         self.shared.queue.push(job);
         let shared = Arc::clone(&self.shared);
-        let (limit, stall_timeout) = (self.limits.write_timeout, self.limits.stall_timeout);
+        let limit = self.limits.write_timeout;
+        let stall_timeout = self.limits.stall_timeout;
         let start = Instant::now();
         Box::pin(async move {
             let result = await_reply(&shared, limit, stall_timeout, reply_rx).await;
@@ -586,7 +586,8 @@ impl ReadHandle {
             return Box::pin(ready(Err(Error::Timeout)));
         }
         let (reply_tx, reply_rx) = oneshot::channel();
-        let (shared, queued) = (Arc::clone(&self.shared), Arc::clone(&read_pool.queued));
+        let shared = Arc::clone(&self.shared);
+        let queued = Arc::clone(&read_pool.queued);
         let start = Instant::now();
         let submitted = read_pool.workers.submit(Box::new(move |_| {
             queued.fetch_sub(1, Ordering::Relaxed);
@@ -729,7 +730,8 @@ impl Drive for LocalDrive {
         let higher = higher.filter(|fence| fence.epoch > self.shared.fence(fence.slot));
         let raise = |fence| self.submit_write(|reply_tx| Job::RaiseFence(fence, reply_tx));
         let raised: Vec<_> = higher.map(raise).collect();
-        let (reader, max_deletions) = (self.reader(), self.limits.max_deletions);
+        let reader = self.reader();
+        let max_deletions = self.limits.max_deletions;
         Box::pin(async move {
             for raised in raised {
                 match raised.await {

@@ -160,7 +160,8 @@ impl<'b> EncryptedRecord<'b> {
         fields.expect_zeros(4)?;
         let key_len = usize::from(fields.u16()?);
         fields.expect_zeros(2)?;
-        let (files_len, metadata_len) = (fields.len()?.checked_mul(16)?, fields.len()?);
+        let files_len = fields.len()?.checked_mul(16)?;
+        let metadata_len = fields.len()?;
         let inline_len = fields.u32()?;
         let hash_offset =
             (KEY_OFFSET + key_len).checked_add(files_len.checked_add(metadata_len)?)?;

@@ -208,7 +208,8 @@ fn refresh_manifests(
 
 /// Creates the subdirectories of `index` and opens the log directory.
 fn open_log(root: &DriveRoot, index: &Path, options: &Options) -> io::Result<Segments> {
-    let (log, runs) = (index.join("log"), runs_directory(index));
+    let log = index.join("log");
+    let runs = runs_directory(index);
     let writable = is_writable(root, options);
     if writable {
         fs::create_dir_all(&log)?;
@@ -483,10 +484,8 @@ impl RecoveryState {
         segment: u64,
         offset: u32,
     ) -> Option<()> {
-        let (record, location) = (
-            encrypted.decrypt_unverified(&self.log_keys.records),
-            encrypted.location(segment, offset),
-        );
+        let record = encrypted.decrypt_unverified(&self.log_keys.records);
+        let location = encrypted.location(segment, offset);
         let seq = record.seq();
         let (_, slot) = index_value::decode_header(record.header(), record.created_seq(), seq)?;
         let has_earlier = self.table.has_prefix(record.record_key());
@@ -637,9 +636,10 @@ impl RecoveryState {
             {
                 continue;
             }
-            match self.watermarks.covers(slot, seq) {
-                true => to_prune.push(record_key),
-                false => prune_queue.push(slot, seq, Arc::new(record_key)),
+            if self.watermarks.covers(slot, seq) {
+                to_prune.push(record_key);
+            } else {
+                prune_queue.push(slot, seq, Arc::new(record_key));
             }
         }
         if !to_prune.is_empty() {

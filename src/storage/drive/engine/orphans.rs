@@ -93,7 +93,8 @@ fn remove_if_orphan(
     file: &ShardFileEntry,
     min_age: Duration,
 ) -> Result<(), Error> {
-    let (data, generation) = (file.data, file.generation);
+    let data = file.data;
+    let generation = file.generation;
     if let Ok(header) = &file.header
         && header.age >= min_age
         && !shared.pins.is_pinned(data)
@@ -195,15 +196,14 @@ mod tests {
                     return drop(drive.shared.shards.publish(header.data_id, 0).unwrap());
                 };
                 header.location = location;
-                let (files, metadata) = ([header.data_id].into(), Bytes::new());
-                (commit.record, commit.inline) = (
-                    Arc::new(Record {
-                        header,
-                        files,
-                        metadata,
-                    }),
-                    None,
-                );
+                let files = [header.data_id].into();
+                let metadata = Bytes::new();
+                commit.record = Arc::new(Record {
+                    header,
+                    files,
+                    metadata,
+                });
+                commit.inline = None;
                 drive.commit(commit).await.unwrap();
             });
         }

@@ -175,9 +175,11 @@ mod tests {
     #[test]
     fn pinned_file_outlives_its_record() {
         let dir = formatted_dir();
-        let (root, drive) = (dir.path(), open_drive(dir.path()));
+        let root = dir.path();
+        let drive = open_drive(dir.path());
         runtime().block_on(async {
-            let (read, unread) = (write(&drive, "a", 1).await, write(&drive, "b", 2).await);
+            let read = write(&drive, "a", 1).await;
+            let unread = write(&drive, "b", 2).await;
             let readers = [0, 1].map(|_| drive.read_shards([read].into()));
             discard_record(&drive, "a", 1).await;
             discard_record(&drive, "b", 2).await;

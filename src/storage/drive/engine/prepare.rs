@@ -329,7 +329,8 @@ impl Committer {
             if let Change::Put(value, record) = change
                 && let Some(value) = index_value::decode_value(key, value)
             {
-                let (key, record) = (key.to_vec(), record.clone());
+                let key = key.to_vec();
+                let record = record.clone();
                 records.push(IndexedRecord { key, value, record });
             }
         }

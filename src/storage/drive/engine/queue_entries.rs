@@ -73,9 +73,9 @@ impl Committer {
         let insertions = insert.iter().map(|entry| (entry.id, Some(&entry.body[..])));
         for (id, body) in insertions.chain(remove.iter().map(|id| (*id, None))) {
             plaintext.extend_from_slice(&id.to_bytes());
-            plaintext.extend(body.map_or(REMOVED, |it| len32(it.len())).to_le_bytes());
+            plaintext.extend(body.map_or(REMOVED, |body| len32(body.len())).to_le_bytes());
             plaintext.extend_from_slice(body.unwrap_or_default());
-            let change = body.map_or(Change::Remove, |it| Change::Raw(keys::queue_value(it)));
+            let change = body.map_or(Change::Remove, |body| Change::Raw(keys::queue_value(body)));
             self.pending.push_update(&[&keys::queue_key(id)], change);
         }
         let encrypted = self.shared.log_keys.values.encrypt_with_mac(&plaintext);
@@ -146,7 +146,8 @@ impl EngineState {
     fn try_read_queue(&self, mut read: QueueRead) -> Result<Vec<QueueEntry>, Error> {
         read.changes.sort_unstable();
         read.changes.dedup();
-        let (tree, mut found) = (self.tree(), Vec::new());
+        let tree = self.tree();
+        let mut found = Vec::new();
         for change in &read.changes {
             let start = keys::queue_key(QueueEntryId::first_of(*change));
             let mut iter = tree.iter_from(&start)?;

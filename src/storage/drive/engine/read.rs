@@ -142,9 +142,10 @@ impl EngineState {
             len,
             direct,
         } = *read;
-        let bytes = match direct {
-            true => self.shards.read_direct(data, generation, offset, len),
-            false => self.shards.read(data, generation, offset, len),
+        let bytes = if direct {
+            self.shards.read_direct(data, generation, offset, len)
+        } else {
+            self.shards.read(data, generation, offset, len)
         };
         bytes.map_err(|error| self.track_error(error))
     }
@@ -240,17 +241,19 @@ impl EngineState {
         let mut records = Vec::with_capacity(found.len());
         let mut frames_len = 0;
         for (index, value) in found.iter().enumerate() {
-            let part = match frames_len < INLINE_BYTES_BUDGET {
-                true => ReadExtent::WithFrame,
-                false => ReadExtent::RecordOnly,
+            let part = if frames_len < INLINE_BYTES_BUDGET {
+                ReadExtent::WithFrame
+            } else {
+                ReadExtent::RecordOnly
             };
             let is_full = matches!(
                 request.selector,
                 VersionSelector::All | VersionSelector::Exact(..)
             ) || likely_result == Some(index);
-            let (record, inline) = match is_full {
-                true => self.read_record_or_skip(request, value, part, mode)?,
-                false => (None, None),
+            let (record, inline) = if is_full {
+                self.read_record_or_skip(request, value, part, mode)?
+            } else {
+                (None, None)
             };
             frames_len += inline.as_ref().map_or(0, Bytes::len);
             let committed = self.is_committed(value.slot, value.header.seq);
@@ -301,7 +304,8 @@ impl EngineState {
         record_key: &[u8],
         value: &IndexValue,
     ) -> Result<bool, Error> {
-        let (hash, mut is_current) = (self.run_keys.filter_hash(record_key), false);
+        let hash = self.run_keys.filter_hash(record_key);
+        let mut is_current = false;
         let created_seq = value.header.created_seq;
         self.tree().visit_records(
             record_key,
@@ -421,7 +425,8 @@ impl EngineState {
             Some(marks) => self.tree_above(marks).iter_from(start)?,
             None => self.tree().iter_from(start)?,
         };
-        let (mut builder, mut deletions) = (PageBuilder::new(scan), 0);
+        let mut builder = PageBuilder::new(scan);
+        let mut deletions = 0;
         loop {
             let next = iter.next_entry()?;
             let Some((key, value)) = next.filter(|(key, _)| key.starts_with(&scan.prefix)) else {

@@ -263,7 +263,8 @@ impl<'s> SegmentReader<'s> {
     /// Reconstructs damaged batches if the log has parity, tolerating that many unreadable blocks.
     pub(super) fn enable_repair(&mut self, segments: &'s Segments, max_unreadable: usize) {
         if segments.has_parity() {
-            (self.repair, self.max_unreadable) = (Some(segments), max_unreadable);
+            self.repair = Some(segments);
+            self.max_unreadable = max_unreadable;
         }
     }
 
@@ -402,7 +403,8 @@ impl<'s> SegmentReader<'s> {
         pos: u64,
         source: Source,
     ) -> io::Result<Option<(batch::Header, u64)>> {
-        let (drive, nonce) = (self.drive, self.nonce);
+        let drive = self.drive;
+        let nonce = self.nonce;
         let Some(bytes) = self.read_bytes(pos, HEADER_LEN, source)? else {
             return Ok(None);
         };
@@ -480,7 +482,8 @@ impl<'s> SegmentReader<'s> {
         let Some(window) = self.buffer.get_mut(self.window.clone()) else {
             return Ok(());
         };
-        (self.window_offset, self.window_source) = (pos, source);
+        self.window_offset = pos;
+        self.window_source = source;
         if source == Source::Disk
             && let Some(direct) = &self.direct
         {
@@ -558,7 +561,8 @@ mod tests {
             len: 1 << 20,
         };
         let [disk, memory] = files;
-        let (first, second) = (batch(7, 1), batch(7, 2));
+        let first = batch(7, 1);
+        let second = batch(7, 2);
         let pos = u64::from(FIRST_BATCH_OFFSET);
         let second_pos = pos + first.len() as u64;
         for file in [&disk, &memory] {

@@ -65,7 +65,8 @@ impl Salvager {
         run: &Run,
         older_runs: &[Arc<Run>],
     ) -> Result<(), Error> {
-        let (id, metas) = (run.meta().id.0, std::slice::from_ref(run.meta()));
+        let id = run.meta().id.0;
+        let metas = std::slice::from_ref(run.meta());
         let has_waited = self.retry_at.remove(&id).is_some();
         match replace_runs(checkpointer, metas, |writer| copy_run(run, writer)) {
             Ok(()) => {

@@ -308,7 +308,8 @@ impl Segments {
 
     /// Protects new batches with parity, and reconstructs damaged blocks.
     pub(super) fn enable_parity(&mut self, writable: bool) {
-        (self.has_parity, self.writes_repairs) = (true, writable);
+        self.has_parity = true;
+        self.writes_repairs = writable;
     }
 
     /// Whether each new batch is followed by a parity block.
@@ -650,7 +651,8 @@ impl Segments {
         let recent = self.recent_bytes.swap(0, Ordering::Relaxed);
         let min_load = self.min_load.load(Ordering::Relaxed);
         let load = recent.max(self.live_bytes()).max(min_load);
-        let (len, current) = (self.sizing.segment_len(load), self.target_len());
+        let len = self.sizing.segment_len(load);
+        let current = self.target_len();
         if len > current || self.sizing.segment_len(2 * load) < current {
             self.target_len.store(len, Ordering::Relaxed);
         }
@@ -813,7 +815,9 @@ impl Segments {
     /// zero-filling. Deletes it if no spare of its length is needed.
     pub(super) fn release(&self, segment: &Segment) -> io::Result<()> {
         self.open_files.remove(segment.id);
-        let (len, target, spares) = (segment.len, self.target_len(), self.spare_count());
+        let len = segment.len;
+        let target = self.target_len();
+        let spares = self.spare_count();
         let is_intact = !segment.suspect.load(Ordering::Relaxed)
             && len >= self.sizing.segment_len(0)
             && len.is_multiple_of(ALIGN as u64);
@@ -823,7 +827,8 @@ impl Segments {
         if !(is_intact && is_needed) {
             return self.remove(segment.id);
         }
-        let (old, name) = (file_name(segment.id), "old");
+        let old = file_name(segment.id);
+        let name = "old";
         let file = self.open_file(segment.id, true)?;
         rustix::fs::renameat(&self.directory, &old, &self.directory, name)?;
         rustix::fs::fsync(&self.directory)?;
@@ -886,7 +891,12 @@ impl Segments {
 
     /// Returns the length of the shortest segment that the next batches may be written to.
     pub(super) fn shortest_writable_len(&self) -> u64 {
-        let active = self.in_use.read().values().next_back().map(|it| it.len);
+        let active = self
+            .in_use
+            .read()
+            .values()
+            .next_back()
+            .map(|segment| segment.len);
         let spares = self.spares.lock();
         let lens = spares.ready.iter().map(|spare| spare.len).chain(active);
         lens.fold(self.target_len(), u64::min)

@@ -233,11 +233,12 @@ impl RawRecord {
             .filter(|record| record.record_len == self.location.record_len);
         let record = encrypted.and_then(|record| record.decrypt(&keys.records));
         let record = record.ok_or(Error::Corrupt("record checksum mismatch"))?;
-        match decode_header(record.header(), record.created_seq(), record.seq())
+        if decode_header(record.header(), record.created_seq(), record.seq())
             == Some((value.header, value.slot))
         {
-            true => Ok(record),
-            false => Err(RECORD_MISMATCH),
+            Ok(record)
+        } else {
+            Err(RECORD_MISMATCH)
         }
     }
 
@@ -395,9 +396,10 @@ impl EngineState {
         let _ = self.measure_space();
         result?;
         self.schedule_run_repairs();
-        match self.health.is_read_only() {
-            true => Ok(()),
-            false => self.shards.ensure_directories(&self.root),
+        if self.health.is_read_only() {
+            Ok(())
+        } else {
+            self.shards.ensure_directories(&self.root)
         }
     }
 
@@ -406,13 +408,14 @@ impl EngineState {
     fn check_linked(&self) -> Result<(), Error> {
         for run in &self.tree().runs {
             // A compacted run leaves the tree before its file is removed, so check the tree again.
-            if !run.is_linked()? && self.tree().runs.iter().any(|it| Arc::ptr_eq(it, run)) {
+            if !run.is_linked()? && self.tree().runs.iter().any(|other| Arc::ptr_eq(other, run)) {
                 return Err(Error::Offline("an index file was removed".into()));
             }
         }
-        match self.segments.all_exist().map_err(|error| from_io(&error))? {
-            true => Ok(()),
-            false => Err(Error::Offline("a log segment was removed".into())),
+        if self.segments.all_exist().map_err(|error| from_io(&error))? {
+            Ok(())
+        } else {
+            Err(Error::Offline("a log segment was removed".into()))
         }
     }
 

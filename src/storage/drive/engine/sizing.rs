@@ -43,9 +43,10 @@ impl Sizing {
     /// Returns the load to assume at least, given the disk's `free` space. A full drive starts and
     /// deletes out of its spares and reserve, so they must grow while there is still space.
     pub(super) fn min_load(self, free: u64) -> u64 {
-        match free < (self.disk_len / 2).min(SCARCE_FREE_BYTES) {
-            true => SEGMENTS_PER_LOAD * SCARCE_SEGMENT_LEN,
-            false => 0,
+        if free < (self.disk_len / 2).min(SCARCE_FREE_BYTES) {
+            SEGMENTS_PER_LOAD * SCARCE_SEGMENT_LEN
+        } else {
+            0
         }
     }
 

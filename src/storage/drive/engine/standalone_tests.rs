@@ -19,7 +19,8 @@ const SEGMENT: &str = "index/log/0000000000000001.log";
 const SIZES: [usize; 3] = [10, 9_000, 5_000];
 
 fn standalone() -> TempDir {
-    let (dir, geometry) = (TempDir::new(), Geometry::new(1, 0).unwrap());
+    let dir = TempDir::new();
+    let geometry = Geometry::new(1, 0).unwrap();
     format(dir.path(), &identity(), geometry, &secret(), Some(b"share")).unwrap();
     dir
 }
@@ -97,7 +98,8 @@ fn replay_survives_the_loss_of_any_log_block() {
 #[test]
 fn verification_restores_the_log_byte_for_byte() {
     let dir = standalone();
-    let (drive, path) = (fill(dir.path()), dir.path().join(SEGMENT));
+    let drive = fill(dir.path());
+    let path = dir.path().join(SEGMENT);
     let original = fs::read(&path).unwrap();
     let file = File::options().write(true).open(&path).unwrap();
     let header_bytes = (3 * ALIGN..3 * ALIGN + 256).step_by(4);
@@ -136,7 +138,8 @@ fn torn_last_batch_is_not_damage() {
 #[test]
 fn drive_without_redundancy_gains_it_when_opened() {
     // A member of a larger set has the files of a standalone drive that lost all its copies.
-    let (dir, donor) = (formatted_dir(), standalone());
+    let dir = formatted_dir();
+    let donor = standalone();
     let path = dir.path();
     fill(path).close();
     BootstrapFile::SecretShare.write(path, b"share").unwrap();

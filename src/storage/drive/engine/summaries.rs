@@ -140,9 +140,10 @@ impl EngineState {
     }
 
     fn write_summaries(&self, writes: Vec<MetaWrite>) -> Result<(), Error> {
-        match writes.is_empty() {
-            true => Ok(()),
-            false => run_job(self, |reply_tx| Job::Meta(writes, reply_tx)),
+        if writes.is_empty() {
+            Ok(())
+        } else {
+            run_job(self, |reply_tx| Job::Meta(writes, reply_tx))
         }
     }
 
@@ -162,10 +163,14 @@ impl EngineState {
     /// Reads a run. Returns `None` if it has an incomplete record, which no watermark covers.
     fn compute_summary(&self, run: &Arc<Run>) -> Result<Option<Summary>, Error> {
         let mut iter = MergeIter::new([], [run], &keys::RECORDS_START, ReadMode::Scan)?;
-        let (mut summary, mut visited) = (Summary::default(), 0_u64);
-        let (mut with_files, mut stride) = (0_u64, 1);
+        let mut summary = Summary::default();
+        let mut visited = 0_u64;
+        let mut with_files = 0_u64;
+        let mut stride = 1;
         while let Some((key, value)) = iter.next()? {
-            if visited.is_multiple_of(ENTRIES_PER_CHECK) && self.tasks.with_state(|it| it.stop) {
+            if visited.is_multiple_of(ENTRIES_PER_CHECK)
+                && self.tasks.with_state(|tasks| tasks.stop)
+            {
                 return Err(Error::Offline("the drive is closing".into()));
             }
             visited += 1;
@@ -213,7 +218,8 @@ fn encode(meta: &RunMeta, summary: &Summary) -> Bytes {
 /// Returns `None` if the summary is malformed or belongs to another run.
 fn decode(meta: &RunMeta, bytes: &[u8]) -> Option<Summary> {
     let (_, rest) = RunMeta::decode(bytes).filter(|(stored, _)| stored == meta)?;
-    let (mut fields, mut file_keys) = (FieldReader(rest), Vec::new());
+    let mut fields = FieldReader(rest);
+    let mut file_keys = Vec::new();
     for _ in 0..fields.u32()? {
         let len = fields.len()?;
         file_keys.push(fields.bytes(len)?.to_vec());

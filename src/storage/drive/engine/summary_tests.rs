@@ -60,9 +60,11 @@ async fn put_file(drive: &LocalDrive, key: &str, sequence: u64) -> String {
     let mut in_file = commit(key, sequence, 0);
     let record = Arc::make_mut(&mut in_file.record);
     let data = record.header.data_id;
-    (record.header.location, record.files) = (DataLocation::File, [data].into());
+    record.header.location = DataLocation::File;
+    record.files = [data].into();
     in_file.inline = None;
-    let (slot, epoch) = (in_file.fence.slot, in_file.fence.epoch);
+    let slot = in_file.fence.slot;
+    let epoch = in_file.fence.epoch;
     let mut stage = drive.stage(data, test_key(key)).await.unwrap();
     stage.append(Bytes::from_static(b"x")).await.unwrap();
     stage.finish().await.unwrap();
@@ -93,8 +95,11 @@ fn summarized_dir() -> TempDir {
 
 /// Returns the records above `sequence`, and the number of pages.
 fn scan_above(drive: &LocalDrive, sequence: u64) -> (Vec<ScanRecord>, usize) {
-    let (mut records, mut pages, mut next) = (Vec::new(), 0, Some(Vec::new()));
-    let (runtime, marks) = (runtime(), Arc::new(marks_at(sequence)));
+    let mut records = Vec::new();
+    let mut pages = 0;
+    let mut next = Some(Vec::new());
+    let runtime = runtime();
+    let marks = Arc::new(marks_at(sequence));
     while let Some(start) = next {
         let scan = Scan {
             start,
@@ -106,7 +111,8 @@ fn scan_above(drive: &LocalDrive, sequence: u64) -> (Vec<ScanRecord>, usize) {
         let page = runtime.block_on(async { drive.scan_above(scan, Arc::clone(&marks)).await });
         let page = page.unwrap();
         records.extend(page.records);
-        (next, pages) = (page.next, pages + 1);
+        next = page.next;
+        pages += 1;
     }
     (records, pages)
 }
@@ -165,7 +171,8 @@ fn summary_stays_discarded_after_stop_without_compactor_pass() {
 
 #[test]
 fn sample_finds_missing_file_among_inline_objects() {
-    let (dir, runtime) = (formatted_dir(), runtime());
+    let dir = formatted_dir();
+    let runtime = runtime();
     let drive = open(dir.path());
     // The file is in a summarized run, after more entries than any position searches.
     let count = 2 * MIN_ENTRIES;
@@ -187,7 +194,8 @@ fn sample_finds_missing_file_among_inline_objects() {
 
 #[test]
 fn drive_reports_no_watermarks_while_rebuilding_or_without_its_files() {
-    let (dir, runtime) = (formatted_dir(), runtime());
+    let dir = formatted_dir();
+    let runtime = runtime();
     let drive = open(dir.path());
     let file = runtime.block_on(put_file(&drive, "file", 1));
     runtime.block_on(async {

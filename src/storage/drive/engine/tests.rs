@@ -111,7 +111,8 @@ pub(super) async fn read_selected(
     key: &str,
     selector: VersionSelector,
 ) -> Result<Vec<DriveRecord>, Error> {
-    let (record_key, slot) = (test_key(key), Slot::new(SLOT));
+    let record_key = test_key(key);
+    let slot = Slot::new(SLOT);
     drive
         .read_records(RecordsRequest {
             raise_fence: None,
@@ -139,7 +140,8 @@ pub(super) async fn sequences(drive: &LocalDrive, key: &str) -> Vec<u64> {
 }
 
 pub(super) fn mark_committed(drive: &LocalDrive, committed: u64) {
-    let (slot, epoch) = (Slot::new(SLOT), Epoch::new(1, 5));
+    let slot = Slot::new(SLOT);
+    let epoch = Epoch::new(1, 5);
     let watermarks = vec![CommitWatermark {
         slot,
         epoch,
@@ -389,7 +391,8 @@ fn rejects_oversized_entries() {
 /// Values can contain object keys, such as the scrub's resume position.
 #[test]
 fn metadata_kv_values_are_encrypted() {
-    let (dir, name) = (formatted_dir(), Bytes::from_static(b"name"));
+    let dir = formatted_dir();
+    let name = Bytes::from_static(b"name");
     let value = Bytes::from_static(b"telltale");
     runtime().block_on(async {
         let write = MetaWrite {
@@ -401,7 +404,11 @@ fn metadata_kv_values_are_encrypted() {
             .await
             .unwrap();
         let log = std::fs::read(dir.path().join("index/log/0000000000000001.log")).unwrap();
-        let has = |word: &[u8]| log[..1 << 16].windows(word.len()).any(|it| it == word);
+        let has = |word: &[u8]| {
+            log[..1 << 16]
+                .windows(word.len())
+                .any(|window| window == word)
+        };
         assert!(has(&name) && !has(&value));
         let other = Options::new(crate::Secret::new(&[1; 32]));
         let result = LocalDrive::open(dir.path(), &identity(), &other).err();
@@ -433,7 +440,9 @@ fn scan_pages_through_many_deletions() {
                 drive.discard(discard).await.unwrap();
             }
         }
-        let (mut next, mut pages, mut found) = (Some(Vec::new()), 0, Vec::new());
+        let mut next = Some(Vec::new());
+        let mut pages = 0;
+        let mut found = Vec::new();
         while let Some(start) = next {
             let page = drive.scan(Scan {
                 start,
@@ -444,7 +453,8 @@ fn scan_pages_through_many_deletions() {
             });
             let page = page.await.unwrap();
             found.extend(page.records.iter().map(|record| record.header.seq.sequence));
-            (next, pages) = (page.next, pages + 1);
+            next = page.next;
+            pages += 1;
         }
         assert_eq!((found, pages), (vec![4, 14], 6));
     });
@@ -457,7 +467,8 @@ pub(super) fn commit_with_entry(sequence: u64) -> Commit {
         key_hash: 1,
         seq: seq_at(sequence),
     };
-    let (id, body) = (QueueEntryId::first_of(change), "telltale".into());
+    let id = QueueEntryId::first_of(change);
+    let body = "telltale".into();
     Commit {
         queued: vec![QueueEntry { id, body }],
         ..commit("key", sequence, 1)
@@ -466,7 +477,8 @@ pub(super) fn commit_with_entry(sequence: u64) -> Commit {
 
 #[test]
 fn queue_entries_are_encrypted() {
-    let (dir, commit) = (formatted_dir(), commit_with_entry(1));
+    let dir = formatted_dir();
+    let commit = commit_with_entry(1);
     let drive = open_drive(dir.path());
     runtime().block_on(async { drive.commit(commit).await.unwrap() });
     drive.flush();
@@ -501,7 +513,9 @@ fn queue_scan_pages_through_removals_in_runs_and_the_log() {
     drop(drive);
     let drive = open();
     runtime().block_on(async {
-        let (mut next, mut pages, mut changes) = (Some(entry(0).id), 0, Vec::new());
+        let mut next = Some(entry(0).id);
+        let mut pages = 0;
+        let mut changes = Vec::new();
         while let Some(start) = next {
             let page = drive.scan_queue(QueueScan {
                 fences: [commit_with_entry(0).fence].into(),
@@ -510,7 +524,8 @@ fn queue_scan_pages_through_removals_in_runs_and_the_log() {
             });
             let page = page.await.unwrap();
             changes.extend(page.entries.iter().map(|(id, _)| id.change));
-            (next, pages) = (page.next, pages + 1);
+            next = page.next;
+            pages += 1;
         }
         let target = None;
         let found = drive.read_queue(QueueRead { changes, target }).await;

@@ -109,9 +109,10 @@ impl TrackerState {
             Some(correction) if correction.invalidations == self.invalidations => Accuracy::Exact,
             _ => self.accuracy,
         };
-        match flush.missed_changes {
-            true => accuracy.min(Accuracy::Approximate),
-            false => accuracy,
+        if flush.missed_changes {
+            accuracy.min(Accuracy::Approximate)
+        } else {
+            accuracy
         }
     }
 }
@@ -168,7 +169,8 @@ pub(super) fn load(shared: &EngineState, replay: LogPosition) {
     // Replayed writes are not in the runs, and their age is unknown.
     let is_flushed = tree.active.read().len() == 0;
     let mut state = shared.usage.state.lock();
-    (state.accuracy, state.flushed_until) = (accuracy, is_flushed.then(Instant::now));
+    state.accuracy = accuracy;
+    state.flushed_until = is_flushed.then(Instant::now);
 }
 
 /// Computes the new counters and the stamp for `table`, the oldest frozen memtable of `tree`, whose
@@ -186,13 +188,19 @@ pub(super) fn prepare_flush(
         return FlushedUsage::default();
     }
     let correction = shared.usage.state.lock().correction.clone();
-    let correction = correction
-        .filter(|it| it.deltas.len() <= MAX_CORRECTED_BUCKETS_IF_FULL || has_space(shared));
-    let (flushed, entries) = (runs_of(tree), SharedMemtable::default());
+    let correction = correction.filter(|correction| {
+        correction.deltas.len() <= MAX_CORRECTED_BUCKETS_IF_FULL || has_space(shared)
+    });
+    let flushed = runs_of(tree);
+    let entries = SharedMemtable::default();
     let mut changes = ChangeCounter::new(shared, &flushed, usize::MAX);
     changes.count([Arc::clone(table)], 0..u64::MAX);
-    let (mut deltas, mut missed_changes) = (changes.deltas, changes.missed_changes);
-    for (bucket, delta) in correction.iter().flat_map(|it| it.deltas.iter()) {
+    let mut deltas = changes.deltas;
+    let mut missed_changes = changes.missed_changes;
+    for (bucket, delta) in correction
+        .iter()
+        .flat_map(|correction| correction.deltas.iter())
+    {
         count::add(&mut deltas, *bucket, *delta);
     }
     for (bucket, mut counters) in deltas {
@@ -240,14 +248,16 @@ pub(super) fn read(shared: &EngineState, buckets: Range<u64>) -> Result<Option<D
     let tree = shared.tree();
     let flushed = runs_of(&tree);
     // Without flushes, the lag would grow forever and hold back the usage of the whole cluster.
-    let budget = match can_flush(shared) {
-        true => MAX_UNFLUSHED_COST,
-        false => usize::MAX,
+    let budget = if can_flush(shared) {
+        MAX_UNFLUSHED_COST
+    } else {
+        usize::MAX
     };
     let mut changes = ChangeCounter::new(shared, &flushed, budget);
     let tables = std::iter::once(&tree.active).chain(&tree.frozen);
     changes.count(tables.cloned(), buckets.clone());
-    let (mut usage, mut counters) = (DriveUsage::default(), changes.deltas);
+    let mut usage = DriveUsage::default();
+    let mut counters = changes.deltas;
     if changes.missed_changes {
         counters.clear();
         usage.lag = flushed_until.map_or(Duration::MAX, |until| until.elapsed());
@@ -262,7 +272,9 @@ pub(super) fn read(shared: &EngineState, buckets: Range<u64>) -> Result<Option<D
     }
     for (bucket, mut counters) in counters {
         // An approximate counter can be negative.
-        let negative = counters.fields_mut().filter(|it| it.cast_signed() < 0);
+        let negative = counters
+            .fields_mut()
+            .filter(|field| field.cast_signed() < 0);
         negative.for_each(|field| *field = 0);
         if !counters.is_zero() {
             usage.buckets.insert(BucketId::from_u64(bucket), counters);
@@ -318,7 +330,8 @@ fn submit_correction(shared: &EngineState, deltas: Deltas, invalidations: u64) {
     if state.invalidations != invalidations {
         return;
     }
-    let (path, buckets) = (shared.root.path().display(), deltas.len());
+    let path = shared.root.path().display();
+    let buckets = deltas.len();
     match state.accuracy {
         Accuracy::Unknown => tracing::info!(%path, "counted the bucket usage of a drive"),
         _ if buckets > 0 => tracing::warn!(%path, buckets, "corrected the bucket usage of a drive"),
@@ -337,7 +350,8 @@ fn submit_correction(shared: &EngineState, deltas: Deltas, invalidations: u64) {
 
 fn request_flush(shared: &EngineState) {
     // An empty memtable is frozen only if a batch was written since the last one.
-    let (sync_tx, freeze_tx) = (oneshot::channel().0, oneshot::channel().0);
+    let sync_tx = oneshot::channel().0;
+    let freeze_tx = oneshot::channel().0;
     shared.queue.push(Job::Sync(Force::Yes, sync_tx));
     shared.queue.push(Job::Freeze(freeze_tx));
 }

@@ -44,9 +44,10 @@ pub(super) fn verify(checkpointer: &Checkpointer, max_segments: usize) -> Contro
             shared.tasks.wait(Some(PAUSE), |tasks| tasks.stop);
             slice_start = Instant::now();
         }
-        match shared.tasks.with_state(|tasks| tasks.stop) {
-            true => ControlFlow::Break(()),
-            false => ControlFlow::Continue(()),
+        if shared.tasks.with_state(|tasks| tasks.stop) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
         }
     };
     let log_failure = |result: Result<(), Error>| {
@@ -63,7 +64,12 @@ pub(super) fn verify(checkpointer: &Checkpointer, max_segments: usize) -> Contro
         shared.schedule_run_repairs();
     }
     // By number: a segment cannot be recycled while it is referenced.
-    let ids: Vec<u64> = shared.segments.all().iter().map(|it| it.id).collect();
+    let ids: Vec<u64> = shared
+        .segments
+        .all()
+        .iter()
+        .map(|segment| segment.id)
+        .collect();
     for id in ids.into_iter().rev().take(max_segments) {
         if let Some(segment) = shared.segments.get(id) {
             let read = read_batches(shared, &segment, 0..u64::MAX, |_| throttle());
@@ -121,13 +127,15 @@ pub(super) fn recover_record(
     len: usize,
 ) -> Option<Vec<u8>> {
     let offset = u64::from(location.offset);
-    let (mut record, mut found_batch) = (None, false);
+    let mut record = None;
+    let mut found_batch = false;
     for distance in SEARCH_DISTANCES {
         let range = offset.saturating_sub(distance)..offset;
         let read = read_batches(shared, segment, range, |batch| {
             let start = usize::try_from(offset - batch.start).unwrap_or(usize::MAX);
             let bytes = batch.bytes.get(start..).and_then(|rest| rest.get(..len));
-            (record, found_batch) = (bytes.map(<[u8]>::to_vec), true);
+            record = bytes.map(<[u8]>::to_vec);
+            found_batch = true;
             ControlFlow::Continue(())
         });
         if read.is_err() || found_batch || distance >= offset {

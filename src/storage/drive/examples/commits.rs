@@ -58,10 +58,12 @@ fn run(
         .map(|drive_index| open(root, drive_index))
         .collect();
     let sequence = Arc::new(AtomicU64::new(1));
-    let (started, cpu) = (Instant::now(), cpu_time());
+    let started = Instant::now();
+    let cpu = cpu_time();
     runtime.block_on(async {
         let client = |_| {
-            let (drives, sequence) = (Arc::clone(&drives), Arc::clone(&sequence));
+            let drives = Arc::clone(&drives);
+            let sequence = Arc::clone(&sequence);
             tokio::spawn(async move {
                 while started.elapsed() < time {
                     put(&drives, sequence.fetch_add(1, Ordering::Relaxed)).await;
@@ -73,7 +75,8 @@ fn run(
             task.await.expect("a client");
         }
     });
-    let (cpu, elapsed) = (cpu_time() - cpu, started.elapsed());
+    let cpu = cpu_time() - cpu;
+    let elapsed = started.elapsed();
     let commits = (sequence.load(Ordering::Relaxed) - 1) as f64;
     let batches = drives
         .iter()

@@ -41,7 +41,8 @@ fn main() -> Result<(), BoxError> {
         .ok_or("usage: stage DIR [UPLOADS] [OBJECT_MIB] [OBJECTS]")?;
     let directory = Path::new(&directory);
     let mut number = |default| arguments.next().map_or(Ok(default), |text| text.parse());
-    let (uploads, object_mib) = (number(8)?, number(64)?);
+    let uploads = number(8)?;
+    let object_mib = number(64)?;
     let load = Workload {
         uploads,
         object_mib,
@@ -69,9 +70,11 @@ fn measure(
     mib: usize,
     work: impl FnOnce() -> Result<(), BoxError>,
 ) -> Result<f64, BoxError> {
-    let (started, cpu) = (Instant::now(), cpu_seconds()?);
+    let started = Instant::now();
+    let cpu = cpu_seconds()?;
     work()?;
-    let (elapsed, cpu) = (started.elapsed().as_secs_f64(), cpu_seconds()? - cpu);
+    let elapsed = started.elapsed().as_secs_f64();
+    let cpu = cpu_seconds()? - cpu;
     let speed = mib as f64 / elapsed;
     println!(
         "{name:<28} {speed:>8.0} {:>14.3}",
@@ -138,8 +141,9 @@ async fn stage_all(directory: &Path, load: Workload) -> Result<(), BoxError> {
     let frame = Bytes::from(vec![7; FRAME_LEN]);
     let uploads: Vec<_> = (0..load.uploads)
         .map(|upload| {
-            let (drives, started, frame) =
-                (Arc::clone(&drives), Arc::clone(&started), frame.clone());
+            let drives = Arc::clone(&drives);
+            let started = Arc::clone(&started);
+            let frame = frame.clone();
             tokio::spawn(async move {
                 while started.fetch_add(1, Ordering::Relaxed) < load.objects {
                     // Reuse the ID, so that each file replaces the previously staged one.

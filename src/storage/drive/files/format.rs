@@ -250,7 +250,8 @@ mod tests {
     #[test]
     fn unformat_only_affects_unopened_drive() {
         let dir = TempDir::new();
-        let (path, empty) = (dir.path(), PathState::Empty { mounted: false });
+        let path = dir.path();
+        let empty = PathState::Empty { mounted: false };
         format_at(path).unwrap();
         assert_eq!(inspect::inspect_unused(path).as_ref(), Some(&empty));
         unformat(path).unwrap();

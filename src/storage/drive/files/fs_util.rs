@@ -80,7 +80,9 @@ pub(super) fn list_names(directory: impl AsFd) -> Result<Vec<String>, Errno> {
 /// Returns whether a directory is readable and has no entries, including non-UTF-8 ones.
 pub(super) fn is_empty(directory: impl AsFd) -> bool {
     Dir::read_from(directory).is_ok_and(|mut entries| {
-        entries.all(|entry| entry.is_ok_and(|it| matches!(it.file_name().to_bytes(), b"." | b"..")))
+        entries.all(|entry| {
+            entry.is_ok_and(|entry| matches!(entry.file_name().to_bytes(), b"." | b".."))
+        })
     })
 }
 

@@ -208,7 +208,7 @@ pub fn precreated_buckets(path: &Path) -> Vec<String> {
 
 /// Mount points are excluded: they are other drives, or the user expects files to appear there.
 fn is_precreated_bucket(root: &OwnedFd, name: &str) -> bool {
-    let is_empty_dir = |it: OwnedFd| is_mount(&it) == Ok(false) && fs_util::is_empty(&it);
+    let is_empty_dir = |dir: OwnedFd| is_mount(&dir) == Ok(false) && fs_util::is_empty(&dir);
     ![INDEX, SHARDS, TMP, AUDIT_QUEUES].contains(&name)
         && BucketName::parse(name).is_ok()
         && fs_util::open_directory(root, name).is_ok_and(is_empty_dir)

@@ -24,7 +24,8 @@ pub(super) fn probe(root: &OwnedFd) -> Result<Option<&'static str>, Errno> {
 
 fn run_checks(tmp: &OwnedFd) -> Result<Option<&'static str>, Errno> {
     let name = |end: &str| format!("{PROBE_PREFIX}{end}");
-    let (old, new) = (name("old"), name("new"));
+    let old = name("old");
+    let new = name("new");
     for (name, content) in [(&old, b"old"), (&new, b"new")] {
         let file = fs_util::create_file(tmp, name, OFlags::empty())?;
         fs_util::write_all(&file, content, 0)?;

@@ -383,7 +383,8 @@ mod tests {
         let dir = formatted_dir();
         let expected = sample().identity;
         drop(DriveRoot::open(dir.path(), &expected).unwrap());
-        let (main, copy) = ("sarsen.json", "index/sarsen.json");
+        let main = "sarsen.json";
+        let copy = "index/sarsen.json";
         let original = fs::read(dir.path().join(main)).unwrap();
         for name in [main, copy] {
             for pos in 0..original.len() {
@@ -447,10 +448,8 @@ mod tests {
     #[test]
     fn too_new_drive_is_not_opened_formatted_or_repaired() {
         let level = FormatLevel(SUPPORTED_LEVEL.0 + 1);
-        let (old, new) = (
-            sample().render(),
-            DriveFormat { level, ..sample() }.render(),
-        );
+        let old = sample().render();
+        let new = DriveFormat { level, ..sample() }.render();
         let too_new = TooNew::check(level, SUPPORTED_LEVEL).unwrap_err();
         for contents in [[&*new, &*old], ["damaged", &*new]] {
             let dir = formatted_dir();
@@ -464,7 +463,10 @@ mod tests {
             );
             assert!(open_error(dir.path(), &sample().identity).contains("newer release"));
             assert!(format_at(dir.path()).is_err());
-            assert_eq!(files.map(|it| fs::read_to_string(it).unwrap()), contents);
+            assert_eq!(
+                files.map(|path| fs::read_to_string(path).unwrap()),
+                contents
+            );
         }
     }
 }

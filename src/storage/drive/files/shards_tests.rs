@@ -312,7 +312,8 @@ fn file_with_wrong_length_is_corrupt() {
 
 #[test]
 fn file_with_wrong_drive_or_data_id_is_corrupt() {
-    let (fixture, other) = (Fixture::new(), Fixture::new());
+    let fixture = Fixture::new();
+    let other = Fixture::new();
     let path = fixture.publish(1, b"one");
     fs::copy(fixture.publish(2, b"two"), &path).unwrap();
     assert_eq!(

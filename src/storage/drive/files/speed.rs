@@ -42,7 +42,8 @@ pub fn measure_speed(path: &Path, len: u64, block: &[u8]) -> io::Result<(Duratio
 }
 
 fn time_write(file: &OwnedFd, len: u64, block: &[u8]) -> Result<Duration, Errno> {
-    let (started, mut offset) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut offset = 0;
     while offset < len {
         let remaining = usize::try_from(len - offset).unwrap_or(usize::MAX);
         let chunk = block.get(..remaining).unwrap_or(block);
@@ -63,7 +64,8 @@ fn time_write(file: &OwnedFd, len: u64, block: &[u8]) -> Result<Duration, Errno>
 }
 
 fn time_read(file: &OwnedFd, len: u64, block_len: usize) -> Result<Duration, Errno> {
-    let (started, mut offset) = (Instant::now(), 0);
+    let started = Instant::now();
+    let mut offset = 0;
     let mut block = vec![0; block_len];
     while offset < len {
         match rustix::io::pread(file, &mut block, offset) {

@@ -89,7 +89,8 @@ impl Fixture {
 #[tokio::test]
 async fn large_file_is_synced_before_finish() {
     let fixture = Fixture::new(LONG_TIMEOUT);
-    let (mut stage, started) = (fixture.begin(1), Instant::now());
+    let mut stage = fixture.begin(1);
+    let started = Instant::now();
     while fixture.files.syncs.last_sync() <= started {
         assert!(started.elapsed() < LONG_TIMEOUT, "nothing is synced");
         stage.append(content(1, 1 << 18)).await.unwrap();
@@ -187,7 +188,8 @@ fn exhausted_pool() -> (UploadPool, Vec<crate::UploadBuffer>) {
 async fn hung_drive_frees_the_buffers_of_abandoned_files() {
     let pool = UploadPool::default();
     let fixture = Fixture::with_limits(LONG_TIMEOUT, pool.clone(), 8 << 20);
-    let (mut dropped, mut finishing) = (fixture.begin(1), fixture.begin(2));
+    let mut dropped = fixture.begin(1);
+    let mut finishing = fixture.begin(2);
     let hung = fixture.block_workers();
     for _ in 0..30 {
         dropped.append(content(1, 87_414)).await.unwrap();

@@ -47,7 +47,8 @@ impl SyncRateLimiter {
 
 impl SyncTracker {
     pub(super) fn new() -> Self {
-        let (last, cost) = (Instant::now(), MIN_SYNC_COST);
+        let last = Instant::now();
+        let cost = MIN_SYNC_COST;
         Self {
             failed: AtomicBool::new(false),
             limiter: Mutex::new(SyncRateLimiter { last, cost }),
@@ -93,7 +94,8 @@ mod tests {
     /// the syncs.
     fn syncs_per_minute(duration_ms: impl Fn(u64) -> u64) -> u64 {
         let mut limiter = SyncTracker::new().limiter.into_inner();
-        let (mut now, mut count) = (limiter.last, 0);
+        let mut now = limiter.last;
+        let mut count = 0;
         let end = now + Duration::from_secs(60);
         while now < end {
             now += Duration::from_millis(1);

@@ -157,7 +157,8 @@ impl BlockCursor {
 
     /// Moves to the first entry at or after `key`. Returns `false` if there is none.
     pub(super) fn seek(&mut self, block: &[u8], key: &[u8]) -> Result<bool, Error> {
-        let (mut low, mut high) = (0, self.restarts);
+        let mut low = 0;
+        let mut high = self.restarts;
         while low < high {
             let middle = low + (high - low) / 2;
             if self.restart_key(block, middle).ok_or(MALFORMED_BLOCK)? <= key {

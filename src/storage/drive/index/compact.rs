@@ -220,7 +220,9 @@ mod tests {
     #[test]
     fn run_count_and_write_amplification_stay_bounded() {
         let flush = 8u64 << 20;
-        let (mut sizes, mut written, mut peak_runs) = (Vec::new(), 0u64, 0);
+        let mut sizes = Vec::new();
+        let mut written = 0u64;
+        let mut peak_runs = 0;
         for _ in 0..4000 {
             sizes.insert(0, flush);
             while let Some(range) = pick_compaction(&runs(&sizes)) {

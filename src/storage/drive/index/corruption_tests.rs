@@ -183,7 +183,8 @@ fn keys_lost_by_salvage(older: &[Vec<u8>], newer: &[Vec<u8>], offset: u64) -> Ve
         let meta = write_model(&dir.path(id), id, &model.collect());
         open_run(&dir.path(id), &meta).unwrap()
     };
-    let (older_runs, damaged) = ([write(RunId(1), older)], write(RunId(2), newer));
+    let older_runs = [write(RunId(1), older)];
+    let damaged = write(RunId(2), newer);
     let file = File::options().write(true).open(dir.path(RunId(2)));
     file.unwrap().write_all_at(&[0; 16], offset).unwrap();
     let path = dir.path(RunId(3));
@@ -217,7 +218,8 @@ fn salvage_loses_no_keys_between_metadata_and_records() {
 #[test]
 fn rejects_valid_data_from_another_run_or_drive() {
     let dir = TestDir::new("foreign");
-    let (path, other_path) = (dir.path(RunId(1)), dir.path(RunId(2)));
+    let path = dir.path(RunId(1));
+    let other_path = dir.path(RunId(2));
     let model = small_model();
     let meta = write_model(&path, RunId(1), &model);
     let other = write_model(&other_path, RunId(2), &model);

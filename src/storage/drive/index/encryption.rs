@@ -95,10 +95,8 @@ impl RunCipher {
         let Some((bytes, hash)) = encrypted.split_last_chunk_mut::<HASH_LEN>() else {
             return false;
         };
-        let (is_valid, len) = (
-            self.0.decrypt(bytes, 0, &section.context(), hash),
-            bytes.len(),
-        );
+        let is_valid = self.0.decrypt(bytes, 0, &section.context(), hash);
+        let len = bytes.len();
         encrypted.truncate(len);
         is_valid
     }

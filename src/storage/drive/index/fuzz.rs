@@ -18,7 +18,8 @@ use crate::fuzz::drive_keys;
 type Entries = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 fn read_entries(block: &[u8]) -> Option<Entries> {
-    let (mut cursor, mut entries) = (BlockCursor::default(), Entries::new());
+    let mut cursor = BlockCursor::default();
+    let mut entries = Entries::new();
     cursor.reset(block).ok()?;
     while cursor.advance(block).ok()? {
         let value = cursor.value().map(|range| block[range].to_vec());
@@ -40,7 +41,9 @@ pub fn index_block(input: &[u8]) -> Option<()> {
 
     entries.sort();
     entries.dedup_by(|a, b| a.0 == b.0);
-    let (mut builder, mut last, mut block) = (BlockBuilder::default(), &[][..], Vec::new());
+    let mut builder = BlockBuilder::default();
+    let mut last = &[][..];
+    let mut block = Vec::new();
     for (key, value) in &entries {
         assert_eq!(builder.add(last, key, value.as_deref()), Ok(()));
         last = key;
@@ -66,8 +69,12 @@ fn assemble_run(input: &[u8], run_keys: &RunKeys) -> Option<(Vec<u8>, RunMeta)> 
         pos = next;
         Some(field)
     };
-    let (mask, filter, mut index) = (next_field()?, next_field()?, next_field()?.to_vec());
-    let (id, mut file, mut blocks) = (RunId(1), Vec::new(), 0);
+    let mask = next_field()?;
+    let filter = next_field()?;
+    let mut index = next_field()?.to_vec();
+    let id = RunId(1);
+    let mut file = Vec::new();
+    let mut blocks = 0;
     let mut append = |section, bytes: &[u8]| {
         let start = file.len();
         file.extend(bytes);
@@ -120,7 +127,8 @@ pub fn index_run(input: &[u8]) -> Option<()> {
     let _ = run.damaged_ranges();
     run.may_contain(run_keys.filter_hash(&meta.first));
     run.has_readable_entry(&meta.last);
-    let (mut iter, mut entries) = (run.iter_from(b"", ReadMode::Scan).ok()?, 0);
+    let mut iter = run.iter_from(b"", ReadMode::Scan).ok()?;
+    let mut entries = 0;
     while iter.advance().ok()? {
         entries += 1;
         assert!(iter.key().is_some() && entries < bytes.len());

@@ -43,8 +43,10 @@ impl RunMeta {
             .0
             .iter()
             .map(|bytes| u64::from_le_bytes(*bytes));
-        let (id, entries) = (RunId(numbers.next()?), numbers.next()?);
-        let (deletions, bytes) = (numbers.next()?, numbers.next()?);
+        let id = RunId(numbers.next()?);
+        let entries = numbers.next()?;
+        let deletions = numbers.next()?;
+        let bytes = numbers.next()?;
         let (first, pos) = varint::decode_bytes(rest, 0)?;
         let (last, pos) = varint::decode_bytes(rest, pos)?;
         let meta = Self {

@@ -88,9 +88,12 @@ impl Fixture {
                 self.flush();
                 self.model
                     .retain(|_, value| value.first() != Some(&value_first));
-                let decide = |value: &[u8]| match value.first() == Some(&value_first) {
-                    true => FilterDecision::Drop,
-                    false => FilterDecision::Keep,
+                let decide = |value: &[u8]| {
+                    if value.first() == Some(&value_first) {
+                        FilterDecision::Drop
+                    } else {
+                        FilterDecision::Keep
+                    }
                 };
                 // Compact the newer runs first: dropping an entry must not expose an older value.
                 let above = self.runs.len() / 2;

@@ -120,7 +120,9 @@ impl BlockIndex {
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (first, pos) = varint::decode_bytes(bytes, 0)?;
         let (last, mut pos) = varint::decode_bytes(bytes, pos)?;
-        let (mut starts, mut ends, mut offsets) = (Vec::new(), Vec::new(), vec![0u64]);
+        let mut starts = Vec::new();
+        let mut ends = Vec::new();
+        let mut offsets = vec![0u64];
         let mut offset = 0u64;
         while pos < bytes.len() {
             let (start, next) = varint::decode_bytes(bytes, pos)?;
@@ -152,9 +154,10 @@ impl BlockIndex {
     /// Returns the inclusive start and the end of the keys that a block can contain.
     fn key_range(&self, block: usize) -> (&[u8], Bound<Vec<u8>>) {
         let start = self.start(block).max(&self.first);
-        let (end_key, mut end) = match block + 1 < self.blocks() {
-            true => (self.start(block + 1), Bound::Excluded(())),
-            false => (&*self.last, Bound::Included(())),
+        let (end_key, mut end) = if block + 1 < self.blocks() {
+            (self.start(block + 1), Bound::Excluded(()))
+        } else {
+            (&*self.last, Bound::Included(()))
         };
         let mut end_key = end_key.to_vec();
         if let Some(space) = metadata_space(start)
@@ -169,7 +172,8 @@ impl BlockIndex {
 
     /// Returns the first block that can contain keys at or after `key`.
     fn find_block(&self, key: &[u8]) -> usize {
-        let (mut low, mut high) = (0, self.blocks());
+        let mut low = 0;
+        let mut high = self.blocks();
         while low < high {
             let middle = low + (high - low) / 2;
             if self.start(middle) <= key {
@@ -352,7 +356,9 @@ impl Run {
     /// Reads every section of every file from disk, and updates [`Run::is_degraded`] and
     /// [`Run::is_damaged`]. `throttle` is called before each section and can end the check.
     pub(crate) fn verify(&self, mut throttle: impl FnMut() -> ControlFlow<()>) -> ControlFlow<()> {
-        let (files, footer, offsets) = (&self.copies.files, self.footer, &self.index.offsets);
+        let files = &self.copies.files;
+        let footer = self.footer;
+        let offsets = &self.index.offsets;
         for file in files {
             // Without it the page cache is verified instead of the disk.
             let _ = fadvise(file, 0, None, Advice::DontNeed);
@@ -366,7 +372,8 @@ impl Run {
             (Section::Index, footer.index_len),
             (Section::Footer, Footer::STORED_LEN),
         ];
-        let (mut offset, mut damaged) = (0, false);
+        let mut offset = 0;
+        let mut damaged = false;
         for (section, len) in blocks.chain(trailer) {
             throttle()?;
             let is_intact =

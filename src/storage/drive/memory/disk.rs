@@ -191,19 +191,25 @@ impl Disk {
             (slot, SequenceNumber::new(floor, complete))
         };
         let marks: HealWatermarks = stored.floors.iter().map(mark).collect();
-        let has_files = |name: &[u8], it: &StoredRecord| {
-            marks.get(it.slot).is_none()
-                || marks.is_above(it.slot, name, &it.record.header)
-                || it
+        let has_files = |name: &[u8], record: &StoredRecord| {
+            marks.get(record.slot).is_none()
+                || marks.is_above(record.slot, name, &record.record.header)
+                || record
                     .record
                     .files
                     .iter()
                     .all(|data| self.files.contains_key(data))
         };
         let mut histories = self.histories.iter();
-        match histories.all(|(name, it)| it.records.values().all(|it| has_files(name, it))) {
-            true => marks,
-            false => HealWatermarks::default(),
+        if histories.all(|(name, history)| {
+            history
+                .records
+                .values()
+                .all(|record| has_files(name, record))
+        }) {
+            marks
+        } else {
+            HealWatermarks::default()
         }
     }
 
@@ -324,7 +330,7 @@ impl Disk {
         let marks = self.unsynced_watermarks.as_ref();
         let marks = marks.unwrap_or(&self.watermarks);
         let ids = self.queue.range(scan.start..).map(|(id, _)| *id);
-        let mut ids = ids.filter(|id| scan.fences.iter().any(|it| it.slot == id.change.slot));
+        let mut ids = ids.filter(|id| scan.fences.iter().any(|fence| fence.slot == id.change.slot));
         let entries = ids.by_ref().take(scan.max_entries.max(1));
         let entries = entries.map(|id| (id, marks.covers(id.change.slot, id.change.seq)));
         QueuePage {
@@ -572,13 +578,14 @@ impl Disk {
                     (header.created_seq, header.seq) == (created_seq, seq)
                 }
             };
-            match matches {
-                true if stored.index_corrupt => {
+            if matches {
+                if stored.index_corrupt {
                     return Err(Error::Corrupt("record checksum mismatch"));
+                } else {
+                    selected.push(stored);
                 }
-                true => selected.push(stored),
-                false if selector == VersionSelector::Latest => break,
-                false => {}
+            } else if selector == VersionSelector::Latest {
+                break;
             }
         }
         Ok(selected)

@@ -204,7 +204,8 @@ fn watermark_is_durable_only_after_next_batch() {
         let drive = new_drive(seed);
         let _ = poll_once(&mut commit(&drive, 1, RecordKind::Object));
         let update = || {
-            let (slot, epoch) = (Slot::new(1), Epoch::new(0, 1));
+            let slot = Slot::new(1);
+            let epoch = Epoch::new(0, 1);
             let mark = CommitWatermark {
                 slot,
                 epoch,

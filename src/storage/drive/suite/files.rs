@@ -247,7 +247,9 @@ pub(super) async fn pinned_file_stays_readable(factory: &mut impl DriveFactory) 
         .await;
     harness.mark_committed(2).await;
     let read = async |reader: &dyn ShardReader, offset| {
-        let (data, len, direct) = (data(1), 9, offset > 0);
+        let data = data(1);
+        let len = 9;
+        let direct = offset > 0;
         reader
             .read(ShardRead {
                 data,

@@ -163,7 +163,8 @@ impl Harness {
         record_key: &Arc<RecordKey>,
         builder: &RecordBuilder,
     ) -> Result<CommitAck, Error> {
-        let (record_key, inline) = (Arc::clone(record_key), builder.inline.clone());
+        let record_key = Arc::clone(record_key);
+        let inline = builder.inline.clone();
         self.drive
             .commit(Commit {
                 fence,
@@ -216,7 +217,8 @@ impl Harness {
         selector: VersionSelector,
         raise_fence: Option<Fence>,
     ) -> Result<Vec<DriveRecord>, Error> {
-        let (slot, record_key) = (Slot::new(SLOT), Arc::clone(record_key));
+        let slot = Slot::new(SLOT);
+        let record_key = Arc::clone(record_key);
         self.drive
             .read_records(RecordsRequest {
                 raise_fence,
@@ -288,7 +290,8 @@ impl Harness {
         records: &[(SequenceNumber, SequenceNumber)],
         keep: &[DataId],
     ) -> Result<(), Error> {
-        let (record_key, fence) = (Arc::clone(record_key), fence(EPOCH));
+        let record_key = Arc::clone(record_key);
+        let fence = fence(EPOCH);
         let discard = Discard {
             fence,
             record_key,
@@ -386,7 +389,8 @@ pub(super) fn scanned_key(page: &ScanPage, range: std::ops::Range<u32>) -> Recor
 }
 
 pub(super) fn watermark(index: u64, committed: u64) -> CommitWatermark {
-    let (slot, epoch) = (Slot::new(SLOT), Epoch::new(1, index));
+    let slot = Slot::new(SLOT);
+    let epoch = Epoch::new(1, index);
     CommitWatermark {
         slot,
         epoch,

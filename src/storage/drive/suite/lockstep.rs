@@ -152,19 +152,15 @@ impl Pair {
     }
 
     async fn compare(&self, record_key: &Arc<RecordKey>) {
-        let (found, expected) = (
-            self.tested.records(record_key, VersionSelector::All).await,
-            self.model.records(record_key, VersionSelector::All).await,
-        );
+        let found = self.tested.records(record_key, VersionSelector::All).await;
+        let expected = self.model.records(record_key, VersionSelector::All).await;
         assert_eq!(found, expected, "{record_key:?}");
         for data in expected
             .iter()
             .flat_map(|record| record.record.iter().flat_map(|record| record.files.iter()))
         {
-            let (found, expected) = (
-                self.tested.read(*data, 0, 8).await,
-                self.model.read(*data, 0, 8).await,
-            );
+            let found = self.tested.read(*data, 0, 8).await;
+            let expected = self.model.read(*data, 0, 8).await;
             assert_eq!(found, expected, "file {data} of {record_key:?}");
         }
         for selector in [VersionSelector::Latest, VersionSelector::Null] {
@@ -188,10 +184,8 @@ impl Pair {
             selector: VersionSelector::All,
             ..prefix_scan(prefix)
         };
-        let (found, expected) = (
-            self.tested.scan(scan.clone()).await,
-            self.model.scan(scan.clone()).await,
-        );
+        let found = self.tested.scan(scan.clone()).await;
+        let expected = self.model.scan(scan.clone()).await;
         assert_eq!(found, expected, "{scan:?}");
         // With a delimiter a drive may return more records than the model, but not fewer.
         let delimiter = Some(Arc::from(&b"/"[..]));
@@ -200,10 +194,8 @@ impl Pair {
             selector: VersionSelector::Latest,
             ..scan
         };
-        let (found, expected) = (
-            self.tested.scan(scan.clone()).await,
-            self.model.scan(scan.clone()).await,
-        );
+        let found = self.tested.scan(scan.clone()).await;
+        let expected = self.model.scan(scan.clone()).await;
         for record in &expected {
             assert!(
                 found.contains(record),

@@ -32,7 +32,8 @@ async fn scan(
         slot: Slot::new(*slot),
         ..fence(epoch)
     };
-    let (mut start, mut entries) = (QueueEntryId::first_of_key(Slot::new(0), 0), Vec::new());
+    let mut start = QueueEntryId::first_of_key(Slot::new(0), 0);
+    let mut entries = Vec::new();
     loop {
         let page = drive.scan_queue(QueueScan {
             fences: slots.iter().map(fence_of).collect(),
@@ -76,7 +77,7 @@ pub(super) async fn entries_commit_with_their_record_and_outlive_it(
     harness.mark_committed(1).await;
     let expected = queued
         .each_ref()
-        .map(|it| (it.id, it.id.change.seq == seq_at(1)));
+        .map(|entry| (entry.id, entry.id.change.seq == seq_at(1)));
     assert_eq!(scan(&*harness.drive, &[SLOT], EPOCH).await.0, expected);
     harness.mark_committed(2).await;
 

@@ -14,7 +14,8 @@ async fn new_harness(factory: &mut impl DriveFactory) -> Harness {
 
 pub(super) async fn committed_record_reads_back(factory: &mut impl DriveFactory) {
     let harness = new_harness(factory).await;
-    let (record_key, other) = (object("a"), object("a/b"));
+    let record_key = object("a");
+    let other = object("a/b");
     assert_eq!(
         harness.records(&record_key, VersionSelector::All).await,
         [],
@@ -27,7 +28,8 @@ pub(super) async fn committed_record_reads_back(factory: &mut impl DriveFactory)
     for len in [0, 1, 5_000, 128 * 1024] {
         let builder = RecordBuilder::new(10 + len as u64).inline(len);
         harness.commit(&record_key, &builder).await;
-        let (created_seq, seq) = (builder.header.created_seq, builder.header.seq);
+        let created_seq = builder.header.created_seq;
+        let seq = builder.header.seq;
         for selector in [
             VersionSelector::Exact(created_seq, seq),
             VersionSelector::Latest,
@@ -451,7 +453,8 @@ pub(super) async fn floor_marks_earlier_epochs_committed(factory: &mut impl Driv
 
 pub(super) async fn discard_removes_only_listed_records(factory: &mut impl DriveFactory) {
     let harness = new_harness(factory).await;
-    let (record_key, other) = (object("discard"), object("discard2"));
+    let record_key = object("discard");
+    let other = object("discard2");
     for sequence in 1..=3 {
         harness
             .commit(&record_key, &RecordBuilder::new(sequence))

@@ -271,7 +271,8 @@ pub(super) async fn delimiter_matches_only_in_object_key(factory: &mut impl Driv
 
 pub(super) async fn scan_above_omits_covered_records(factory: &mut impl DriveFactory) {
     let harness = new_harness(factory).await;
-    let (drive, slot) = (&harness.drive, Slot::new(SLOT));
+    let drive = &harness.drive;
+    let slot = Slot::new(SLOT);
     let old = |sequence| {
         let seq = SequenceNumber::new(Epoch::new(1, EPOCH - 1), sequence);
         RecordBuilder::with_seqs(seq, seq)
@@ -329,7 +330,7 @@ pub(super) async fn scan_above_omits_covered_records(factory: &mut impl DriveFac
     let found = page
         .records
         .iter()
-        .map(|it| scanned_key(&page, it.record_key.clone()));
+        .map(|record| scanned_key(&page, record.record_key.clone()));
     let expected = [
         object("committed"),
         object("lost"),

@@ -115,7 +115,8 @@ fn bench_small_object() {
     let codec = Codec::new(geometry(2, 2));
     let block = [7u8; 4096];
     let (first, second) = block.split_at(2048);
-    let (mut p, mut q) = ([0u8; 2048], [0u8; 2048]);
+    let mut p = [0u8; 2048];
+    let mut q = [0u8; 2048];
     let encode = best_micros(|| {
         let outputs: &mut [&mut [u8]] = &mut [&mut p, &mut q];
         codec

@@ -36,7 +36,8 @@ const fn factors(span: usize) -> [u8; 16] {
     let mut values = [1u8; 16];
     let mut i = 0;
     while i < 16 * span {
-        let (point, root) = (i / span, i % span);
+        let point = i / span;
+        let root = i % span;
         values[point] = MUL[values[point] as usize][point ^ root];
         i += 1;
     }
@@ -126,7 +127,8 @@ fn encode_stripe<const K: usize, const M: usize, const G: usize>(
 #[target_feature(enable = "avx2")]
 fn interpolate<const G: usize, const J: usize>(values: &mut [__m256i; G], first: usize) {
     for low in 0..G {
-        let (high, block) = (low | 1 << J, low >> J << J);
+        let high = low | 1 << J;
+        let block = low >> J << J;
         if low < high && high < G {
             values[high] = _mm256_xor_si256(values[high], values[low]);
             values[low] = add_product(values[low], FACTORS[J][first + block], values[high]);
@@ -142,7 +144,8 @@ fn evaluate<const K: usize, const M: usize, const G: usize, const J: usize>(
     values: &mut [__m256i; G],
 ) {
     for low in 0..G {
-        let (high, block) = (low | 1 << J, low >> J << J);
+        let high = low | 1 << J;
+        let block = low >> J << J;
         if low < high && high < G && block < M {
             values[low] = add_product(values[low], FACTORS[J][K + block], values[high]);
             values[high] = _mm256_xor_si256(values[high], values[low]);

@@ -152,7 +152,7 @@ mod tests {
         let starts: Vec<&[u8]> = pool
             .iter()
             .enumerate()
-            .map(|(i, p)| &p[(skew * (i + 1)) % 64..][..len])
+            .map(|(i, buffer)| &buffer[(skew * (i + 1)) % 64..][..len])
             .collect();
         let mut rows = vec![MatrixRow::default(); outputs];
         for (r, row) in rows.iter_mut().enumerate() {

@@ -180,10 +180,8 @@ fn append<'a, P: AsRef<[u8]> + 'a>(
         };
         let mut lanes = Vec::with_capacity(kernel.lanes_max());
         for (md5, blocks, _) in streams.iter_mut().take(kernel.lanes_max()) {
-            let (state, blocks) = (
-                &mut md5.state,
-                blocks.split_off(..count).unwrap_or_default(),
-            );
+            let state = &mut md5.state;
+            let blocks = blocks.split_off(..count).unwrap_or_default();
             lanes.push(Lane { state, blocks });
         }
         kernel.advance(&mut lanes, count);

@@ -30,9 +30,10 @@ impl ErasureSet {
         let latest = Box::pin(self.recover_requested(guard, loc, None))
             .await
             .ok();
-        match latest.and_then(|it| Some(it.history.current()?.header.version)) == version {
-            true => CurrentVersion::Changed,
-            false => CurrentVersion::Unchanged,
+        if latest.and_then(|latest| Some(latest.history.current()?.header.version)) == version {
+            CurrentVersion::Changed
+        } else {
+            CurrentVersion::Unchanged
         }
     }
 
@@ -56,7 +57,9 @@ impl ErasureSet {
     fn needs_current_version(&self, loc: &KeyLocation) -> bool {
         let bucket = loc.record_key.bucket();
         let rules = self.backlog.rules_for(bucket);
-        rules.iter().any(|it| it.needs_current_version(bucket))
+        rules
+            .iter()
+            .any(|rules| rules.needs_current_version(bucket))
     }
 
     async fn find_promoted(
@@ -65,11 +68,14 @@ impl ErasureSet {
         loc: &KeyLocation,
         removed: VersionId,
     ) -> Result<CurrentVersion, Error> {
-        let (key, all) = (&loc.record_key, VersionSelector::All);
+        let key = &loc.record_key;
+        let all = VersionSelector::All;
         let read = recover_key_presuming(self, guard, key, loc.slot, all, WaitFor::Quorum).await?;
         let mut history = read.history;
-        history.versions.retain(|it| it.header.version != removed);
-        let Some(header) = history.current().map(|it| it.header) else {
+        history
+            .versions
+            .retain(|version| version.header.version != removed);
+        let Some(header) = history.current().map(|current| current.header) else {
             return Ok(CurrentVersion::Changed);
         };
         let record = self.load_record(loc, &header, &read.responses).await?;

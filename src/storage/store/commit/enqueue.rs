@@ -99,7 +99,7 @@ impl CommitEntries {
     pub(crate) fn set_seq(&mut self, seq: SequenceNumber) {
         self.entries
             .iter_mut()
-            .for_each(|it| it.id.change.seq = seq);
+            .for_each(|entry| entry.id.change.seq = seq);
     }
 
     /// Adds the entries to the backlog once their record is committed. Their copies under the
@@ -180,7 +180,8 @@ impl ErasureSet {
             );
         for entry in new {
             let owner = entry.owner;
-            let (limit, mut state) = (entry.limit, self.backlog.state.lock());
+            let limit = entry.limit;
+            let mut state = self.backlog.state.lock();
             let backlog = state.target(entry.target);
             let is_full =
                 !backlog

@@ -127,7 +127,8 @@ pub(crate) async fn reencode(
     record: &Record,
     frames: &[Option<Bytes>],
 ) -> Result<CommitPayload, Error> {
-    let (record_key, header) = (&key_ref.record_key, &record.header);
+    let record_key = &key_ref.record_key;
+    let header = &record.header;
     let mut metadata = ObjectMetadata::decode(&record.metadata)?;
     let old = first_extent(record)?;
     let (_, _, location) = locate_record(set.deployment, record_key).ok_or(Error::Damaged)?;

@@ -173,7 +173,8 @@ pub(crate) async fn rebuild_payload(
             inline = rebuild_inline_frames(set, key_ref, &first_extent(&record)?, header).await?
         }
         DataLocation::File => {
-            let (present, targets) = (stale.intersection(sources), stale.without(sources));
+            let present = stale.intersection(sources);
+            let targets = stale.without(sources);
             let extent = first_extent(&record)?;
             ready = present
                 .union(rebuild_shard_files(set, key_ref, &extent, sources, targets, budget).await?);
@@ -300,7 +301,8 @@ impl ErasureSet {
         key_ref: KeyRef,
         record: &Arc<Record>,
     ) -> Result<CommitPayload, Error> {
-        let (header, update) = (&record.header, &reusing_files(&record.header));
+        let header = &record.header;
+        let update = &reusing_files(&record.header);
         let metadata = &ObjectMetadata::decode(&record.metadata)?;
         let all = DriveMask::all(self.len());
         let present = match header.location {

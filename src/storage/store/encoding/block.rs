@@ -223,7 +223,8 @@ mod tests {
     }
 
     fn check(layout: BlockLayout, body: &[u8]) {
-        let (geometry, len) = (layout.geometry, layout.len);
+        let geometry = layout.geometry;
+        let len = layout.len;
         let codec = Codec::new(geometry);
         let key = ShardKey::new(
             DeploymentId::from_bytes([1; 16]),
@@ -260,7 +261,8 @@ mod tests {
 
     #[tokio::test]
     async fn aligned_frames_match_their_file_alignment() {
-        let (geometry, offset) = (Geometry::new(2, 2).unwrap(), 7 * 524_320);
+        let geometry = Geometry::new(2, 2).unwrap();
+        let offset = 7 * 524_320;
         let layout = BlockLayout::aligned(geometry, 1 << 20, offset);
         let pool = drive::UploadPool::default();
         let buffer = Buffer::pooled(&pool, layout.buffer_len()).await.unwrap();

@@ -52,9 +52,10 @@ impl Digests {
         for chunk in &chunks {
             self.crc.update(chunk);
         }
-        match self.md5.update(md5_input.unwrap_or(chunks)).await {
-            true => Ok(()),
-            false => Err(Error::Unavailable(Cause::HashFailed)),
+        if self.md5.update(md5_input.unwrap_or(chunks)).await {
+            Ok(())
+        } else {
+            Err(Error::Unavailable(Cause::HashFailed))
         }
     }
 
@@ -84,14 +85,16 @@ mod tests {
         }
         assert_eq!(digests.finish().await.unwrap(), expected);
         assert_eq!(md5_of(&[])[..4], [0xd4, 0x1d, 0x8c, 0xd9]);
-        let (a, b) = (Bytes::from_static(b"a"), Bytes::from_static(b"b"));
+        let a = Bytes::from_static(b"a");
+        let b = Bytes::from_static(b"b");
         let mut separate = Digests::new(&pool);
         separate
             .update(vec![a.clone()], Some(vec![b.clone()]))
             .await
             .unwrap();
         let (md5, crc) = separate.finish().await.unwrap();
-        let (a, b) = ([a], [b]);
+        let a = [a];
+        let b = [b];
         assert_eq!((md5, crc), Digests::compute(&a, Some(&b)));
         assert_eq!((md5, crc), (md5_of(b"b"), Digests::compute(&a, None).1));
     }

@@ -99,7 +99,8 @@ impl QueueState {
         let count = self.streams.len().min(limit);
         let batch = self.streams.drain(..count).collect();
         let rest = (!self.streams.is_empty()).then(Instant::now);
-        (self.since, self.urgent_since) = (rest, rest);
+        self.since = rest;
+        self.urgent_since = rest;
         batch
     }
 }

@@ -32,7 +32,8 @@ pub(crate) async fn resolve_damage(
     loc: &KeyLocation,
     resolution: &Resolution,
 ) -> Result<(), Error> {
-    let (record_key, damaged) = (&loc.record_key, &resolution.damaged);
+    let record_key = &loc.record_key;
+    let damaged = &resolution.damaged;
     let guard = set.leaseholder.lock(record_key).await?;
     let RecoveredKey {
         lease,
@@ -47,13 +48,17 @@ pub(crate) async fn resolve_damage(
         WaitFor::Quorum,
     )
     .await?;
-    if !history.versions.iter().any(|it| it.header == *damaged) {
+    if !history
+        .versions
+        .iter()
+        .any(|version| version.header == *damaged)
+    {
         return Err(Error::PreconditionFailed);
     }
     let replaced = resolution
         .revert_to
-        .filter(|it| it.version == damaged.version);
-    let keeps_version = replaced.is_some_and(|it| it.created_seq == damaged.created_seq);
+        .filter(|older| older.version == damaged.version);
+    let keeps_version = replaced.is_some_and(|older| older.created_seq == damaged.created_seq);
     if !keeps_version {
         set.check_removable(loc, damaged, &responses, Removal::OfDamagedVersion)
             .await?;

@@ -40,7 +40,8 @@ impl HealTarget<'_> {
         history: &History,
         report: &mut KeyHealReport,
     ) -> Result<History, Error> {
-        let (mut intact, mut damaged) = (history.clone(), Vec::<DamagedVersion>::new());
+        let mut intact = history.clone();
+        let mut damaged = Vec::<DamagedVersion>::new();
         intact.versions.clear();
         // Whether the last damaged version would revert to the next version in the history.
         let mut needs_previous = false;
@@ -97,10 +98,12 @@ impl HealTarget<'_> {
         damage: &mut DamagedVersion,
         report: &mut KeyHealReport,
     ) -> Result<bool, Error> {
-        let (mut newer, mut replaces_content) = (damage.header, false);
+        let mut newer = damage.header;
+        let mut replaces_content = false;
         while let Some(history) = quorum::history_before(round.votes, &newer) {
             let mut versions = history.versions.iter();
-            let Some(older) = versions.find(|it| it.header.version == newer.version) else {
+            let Some(older) = versions.find(|version| version.header.version == newer.version)
+            else {
                 break;
             };
             let is_presumed = history.presumed.contains(&older.header);
@@ -132,7 +135,9 @@ impl HealTarget<'_> {
         version: &DecidedRecord,
         is_presumed: bool,
     ) -> Result<VersionRepair, Error> {
-        let (header, lease, responses) = (&version.header, round.lease, round.responses);
+        let header = &version.header;
+        let lease = round.lease;
+        let responses = round.responses;
         // A voting drive that lacks a presumed record is evidence that it never committed.
         let is_target =
             |drive_index: &usize| !is_presumed || !round.votes.voters().contains(*drive_index);
@@ -167,7 +172,8 @@ impl HealTarget<'_> {
         header: &RecordHeader,
         ready: DriveMask,
     ) -> Result<CommitPayload, Error> {
-        let (record_key, slot) = (&self.key_ref.record_key, self.key_ref.slot);
+        let record_key = &self.key_ref.record_key;
+        let slot = self.key_ref.slot;
         let mut inline = vec![Some(NO_SHARD); self.set.len()];
         for (drive_index, frame) in inline.iter_mut().enumerate() {
             if ready.contains(drive_index) && header.location == DataLocation::Inline {

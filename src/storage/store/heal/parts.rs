@@ -52,7 +52,8 @@ impl HealTarget<'_> {
         version: &DecidedRecord,
         targets: DriveMask,
     ) -> Result<VersionRepair, Error> {
-        let (set, key_ref) = (self.set, &self.key_ref);
+        let set = self.set;
+        let key_ref = &self.key_ref;
         let record = fetch_record(set, &key_ref.record_key, key_ref.slot, &version.header).await?;
         let metadata = ObjectMetadata::decode(&record.metadata)?;
         let plan = quorum::plan_heal(&responses.votes, version, &[]);

@@ -153,10 +153,11 @@ impl SetProgress {
             }
             report = queue.repair(set, &leases).await;
         }
-        for (lease, raised) in self.leases.iter_mut().filter(|it| is_current(&it.0)) {
-            *raised = match report.unfinished.contains(lease.fence.slot) {
-                true => DriveMask::NONE,
-                false => raised.intersection(report.complete_drives),
+        for (lease, raised) in self.leases.iter_mut().filter(|entry| is_current(&entry.0)) {
+            *raised = if report.unfinished.contains(lease.fence.slot) {
+                DriveMask::NONE
+            } else {
+                raised.intersection(report.complete_drives)
             };
         }
     }
@@ -167,7 +168,7 @@ impl SetProgress {
         while let Some(part) = parts.next().await {
             let record_key = RecordKey::from_bytes(&part.record_key);
             self.queued
-                .extend(record_key.map(|it| (Arc::new(it), slot)));
+                .extend(record_key.map(|key| (Arc::new(key), slot)));
         }
         if !parts.is_complete() {
             self.unclean.insert(slot);
@@ -315,7 +316,7 @@ impl HealScan {
                         }
                     }
                     Err(error) => {
-                        let object = parsed.as_ref().map(|(it, _)| set.object_name(it));
+                        let object = parsed.as_ref().map(|(key, _)| set.object_name(key));
                         tracing::warn!(object, %error, "failed to heal key");
                         progress.stale = DriveMask::all(set.len());
                         self.stats.unhealed += 1;
@@ -341,7 +342,8 @@ impl HealScan {
         set: &Arc<ErasureSet>,
         progress: &mut SetProgress,
     ) -> (Vec<Option<ParsedKey>>, bool) {
-        let (mut keys_to_heal, mut deleted) = (Vec::new(), 0);
+        let mut keys_to_heal = Vec::new();
+        let mut deleted = 0;
         for _ in 0..MAX_KEYS_PER_STEP {
             if keys_to_heal.len() - deleted + deleted / TOMBSTONES_PER_HEAL >= HEAL_CONCURRENCY {
                 break;
@@ -383,7 +385,7 @@ impl HealScan {
                 keys_to_heal.push(Some((record_key, slot)));
                 let is_deleted = replicas
                     .headers()
-                    .all(|it| it.kind == RecordKind::Tombstone);
+                    .all(|header| header.kind == RecordKind::Tombstone);
                 deleted += usize::from(is_deleted && replicas.is_consistent());
             }
         }
@@ -409,9 +411,10 @@ impl HealScan {
         let committed = committed.collect();
         let check_all_files = self.depth == HealDepth::Shards
             || from_start && set.full_file_check.take_due(set.offline_count() == 0);
-        let scope = match self.changes_only && !check_all_files {
-            true => ScanScope::changes(set, &held).await,
-            false => ScanScope::full(&held),
+        let scope = if self.changes_only && !check_all_files {
+            ScanScope::changes(set, &held).await
+        } else {
+            ScanScope::full(&held)
         };
         self.is_partial |= scope.is_partial();
         let unvisited = scope.is_partial().then(|| set.unhealed.keys());
@@ -459,7 +462,8 @@ impl HealScan {
         // Most under-replicated keys are healed by now, even in slots whose lease has moved.
         // Recheck them now, so that a later health probe need not wait for it.
         set.prioritize_heal(|_| true);
-        let (all, moved_parts) = (DriveMask::all(set.len()), set.rescan.take_moved_parts());
+        let all = DriveMask::all(set.len());
+        let moved_parts = set.rescan.take_moved_parts();
         let mut floors = Vec::new();
         for (held @ (lease, raised), committed) in progress.leases.iter().zip(&progress.committed) {
             let slot = lease.fence.slot;
@@ -501,9 +505,10 @@ impl HealScan {
             .intersection(progress.union.fully_scanned_drives())
             .iter()
             .filter(is_voting);
-        let verified = match voters.count() >= set.standard.read_quorum() {
-            true => responsive.without(progress.stale),
-            false => DriveMask::NONE,
+        let verified = if voters.count() >= set.standard.read_quorum() {
+            responsive.without(progress.stale)
+        } else {
+            DriveMask::NONE
         };
         let number = self.set - 1;
         let drive = |drive_index| VerifiedDrive {

@@ -25,7 +25,7 @@ impl ScanScope {
     pub(super) fn full(leases: &[Lease]) -> Self {
         let marks = leases
             .iter()
-            .map(|it| (it.fence.slot, SequenceNumber::ZERO));
+            .map(|lease| (lease.fence.slot, SequenceNumber::ZERO));
         Self {
             marks: Arc::new(marks.collect()),
             offline: DriveMask::NONE,
@@ -40,12 +40,13 @@ impl ScanScope {
         let is_rebuilding = set
             .drives
             .iter()
-            .any(|it| it.status() == Status::Rebuilding);
+            .any(|drive| drive.status() == Status::Rebuilding);
         if is_rebuilding || leases.is_empty() {
             return Self::full(leases);
         }
         let responses = join_all(set.drives.iter().map(|drive| drive.heal_watermarks())).await;
-        let (mut by_drive, mut offline) = (Vec::new(), DriveMask::NONE);
+        let mut by_drive = Vec::new();
+        let mut offline = DriveMask::NONE;
         for (drive_index, response) in responses.into_iter().enumerate() {
             match response {
                 Err(drive::Error::Offline(_)) => offline.insert(drive_index),
@@ -101,7 +102,9 @@ impl ScanScope {
 
     /// Returns whether the scope omits any records of its slots.
     pub(super) fn is_partial(&self) -> bool {
-        self.marks.iter().any(|(_, it)| it != SequenceNumber::ZERO)
+        self.marks
+            .iter()
+            .any(|(_, mark)| mark != SequenceNumber::ZERO)
     }
 
     /// Returns the scan prefix of a closed upload's parts, if the scope may omit some of them.
@@ -114,9 +117,9 @@ impl ScanScope {
     ) -> Option<Vec<u8>> {
         let floor = self.marks.get(slot)?.epoch;
         let is_old_upload = record_key.space() == KeySpace::Uploads
-            && replicas
-                .headers()
-                .any(|it| it.kind == RecordKind::Tombstone && it.created_seq.epoch < floor);
+            && replicas.headers().any(|header| {
+                header.kind == RecordKind::Tombstone && header.created_seq.epoch < floor
+            });
         is_old_upload.then(|| record_key.parts_prefix_of_upload())
     }
 }

@@ -86,9 +86,10 @@ impl SetScan {
             )
         };
         let mut voters: Vec<usize> = (0..set.len()).filter(is_voting).collect();
-        let needed = match is_rule_disabled(ProtocolRule::ListByQuorum) {
-            true => 1,
-            false => set.standard.read_quorum(),
+        let needed = if is_rule_disabled(ProtocolRule::ListByQuorum) {
+            1
+        } else {
+            set.standard.read_quorum()
         };
         if voters.len() < needed {
             return Err(NO_READ_QUORUM);
@@ -152,9 +153,10 @@ impl SetScan {
             .map(|request| self.request_page(*request))
             .collect();
         while let Some(first) = due.first().copied() {
-            let response = match self.spare_drives.is_empty() {
-                true => Ok(running.next().await),
-                false => timeout(HEDGE_DELAY, running.next()).await,
+            let response = if self.spare_drives.is_empty() {
+                Ok(running.next().await)
+            } else {
+                timeout(HEDGE_DELAY, running.next()).await
             };
             let cursor_to_retry = match response {
                 Ok(None) => return Err(NO_READ_QUORUM),
@@ -348,11 +350,12 @@ async fn scan_voting_drive(
     let drive = set.drives.get(drive_index).ok_or(drive::Error::Missing)?;
     let role = set.quorum_role(drive_index);
     let page = drive.scan(scan).await?;
-    match set.counts_toward_quorum(drive_index, role)
+    if set.counts_toward_quorum(drive_index, role)
         || is_rule_disabled(ProtocolRule::ListOnlyVotingDrives)
     {
-        true => Ok(page),
-        false => Err(drive::Error::Offline("drive is rebuilding".into())),
+        Ok(page)
+    } else {
+        Err(drive::Error::Offline("drive is rebuilding".into()))
     }
 }
 

@@ -293,8 +293,9 @@ impl UnionScan {
             for ((cursor, state), page) in due.into_iter().zip(pages) {
                 match page {
                     Ok((page, page_len)) => {
-                        (cursor.page, cursor.offset, *state) =
-                            (page, 0, CursorState::Reading(page_len));
+                        cursor.page = page;
+                        cursor.offset = 0;
+                        *state = CursorState::Reading(page_len);
                     }
                     Err(drive::Error::Corrupt(_)) if *state != CursorState::Reading(1) => {
                         *state = CursorState::Reading(1);

@@ -157,7 +157,8 @@ pub(crate) async fn list_histories(
 ) -> Result<Vec<(String, Vec<RecordHeader>)>, Error> {
     let start = ListStart::AfterMarker;
     let mut merge = MergedListing::<AllVersionsView>::start(sets, locator, request, start).await?;
-    let (mut histories, mut versions) = (Vec::new(), 0);
+    let mut histories = Vec::new();
+    let mut versions = 0;
     while versions < request.max_entries
         && let Some(MergeItem::Key(key, headers)) = merge.next().await?
     {

@@ -278,13 +278,14 @@ async fn discard_part(
     // Heal may find the object's record on all drives and still have to rebuild this part.
     let has_file = |records: &Option<DriveRecords>| {
         let mut records = records.iter().flatten();
-        records.any(|it| references.files.contains(&it.header.data_id))
+        records.any(|record| references.files.contains(&record.header.data_id))
     };
     let lacks_file = responses.iter().any(has_file) && !responses.iter().all(has_file);
     if lacks_file {
         set.rescan.add_moved_part(fence.slot);
     }
-    let (mut discards, mut retained) = (Vec::new(), false);
+    let mut discards = Vec::new();
+    let mut retained = false;
     for (drive_index, (drive, records)) in set.drives.iter().zip(&responses).enumerate() {
         let records = records.as_deref().unwrap_or_default();
         if !records

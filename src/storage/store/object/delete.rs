@@ -43,9 +43,10 @@ impl DeleteParams {
     }
 
     fn removal(&self) -> Removal {
-        match self.bypass_governance {
-            true => Removal::BypassingGovernance,
-            false => Removal::Ordinary,
+        if self.bypass_governance {
+            Removal::BypassingGovernance
+        } else {
+            Removal::Ordinary
         }
     }
 }
@@ -105,10 +106,8 @@ impl ErasureSet {
             }
             (_, _, Some(current)) => self.tombstone_header(&current, delete.now),
             (_, _, None) if !confirmed => {
-                let (kind, version) = (
-                    RecordKind::Tombstone,
-                    delete.version.unwrap_or(VersionId::Null),
-                );
+                let kind = RecordKind::Tombstone;
+                let version = delete.version.unwrap_or(VersionId::Null);
                 self.shardless_header(kind, version, SequenceNumber::ZERO, prev(), delete.now)
             }
             (version, _, None) => {
@@ -119,7 +118,9 @@ impl ErasureSet {
             }
         };
         let was_marker = current.is_some_and(|current| current.kind == RecordKind::DeleteMarker);
-        let selected = current.as_ref().map(|it| (it, &recovered.responses));
+        let selected = current
+            .as_ref()
+            .map(|header| (header, &recovered.responses));
         let deletion = Deletion {
             header,
             selected,
@@ -148,11 +149,13 @@ impl ErasureSet {
         guard: &KeyGuard,
         requested: &DeleteParams,
     ) -> Result<(DeleteParams, RecoveredKey, bool), Error> {
-        let (lease, mut delete) = (self.leaseholder.lease(loc.slot)?, requested.clone());
+        let lease = self.leaseholder.lease(loc.slot)?;
+        let mut delete = requested.clone();
         delete.versioning = self.effective_versioning(loc, lease, delete.versioning)?;
         if let Preconditions::Foreign(foreign) = &requested.preconditions {
             Box::pin(self.check_importable(loc, guard, lease, foreign)).await?;
-            (delete.version, delete.versioning) = (None, Versioning::Enabled);
+            delete.version = None;
+            delete.versioning = Versioning::Enabled;
         }
         delete.version = self
             .version_to_delete(guard, loc, delete.version, delete.versioning)
@@ -161,17 +164,18 @@ impl ErasureSet {
             self.check_null_replaceable(loc, guard, lease, delete.versioning)
                 .await?;
         }
-        let (mut recovered, mut confirmed) = (
-            self.recover_requested(guard, loc, delete.target()).await?,
-            true,
-        );
+        let mut recovered = self.recover_requested(guard, loc, delete.target()).await?;
+        let mut confirmed = true;
         let is_foreign = delete.preconditions.foreign_origin().is_some();
         if is_foreign && recovered.lease != lease {
             return Err(LEASE_LOST);
         }
         // Only the null version and foreign ones have an ID before their write is acknowledged.
         let history = &recovered.history;
-        let is_native = history.versions.iter().any(|it| it.header.has_native_id());
+        let is_native = history
+            .versions
+            .iter()
+            .any(|version| version.header.has_native_id());
         let may_be_pending = |id: &VersionId| *id == VersionId::Null || is_foreign && !is_native;
         if let Some(id) = delete.target().filter(may_be_pending)
             && history.current().is_none()
@@ -183,7 +187,7 @@ impl ErasureSet {
         if let Preconditions::ForeignRemoval(removal) = &delete.preconditions
             && let Some(modified) = removal.modified
         {
-            let is_unrelated = |it: &DecidedRecord| it.header.modified != modified;
+            let is_unrelated = |version: &DecidedRecord| version.header.modified != modified;
             if recovered.history.current().is_some_and(is_unrelated) {
                 recovered.history.versions.clear();
                 confirmed = true;
@@ -229,9 +233,10 @@ impl ErasureSet {
             (_, Some(_)) => EntrySource::Change(change(ChangeKind::VersionDeleted)),
             (_, None) => EntrySource::Nothing,
         };
-        let (mut stored, all) = (ObjectMetadata::default(), DriveMask::all(self.len()));
+        let mut stored = ObjectMetadata::default();
+        let all = DriveMask::all(self.len());
         let is_expiry =
-            delete.context.as_ref().map(|it| it.origin) == Some(ChangeOrigin::Lifecycle);
+            delete.context.as_ref().map(|context| context.origin) == Some(ChangeOrigin::Lifecycle);
         if is_expiry && header.kind == RecordKind::DeleteMarker {
             stored.receipts.push(Receipt::EXPIRY);
         }
@@ -261,8 +266,11 @@ impl ErasureSet {
         let recovered =
             recover_key_presuming(self, guard, &loc.record_key, loc.slot, all, WaitFor::Quorum);
         let history = Box::pin(recovered).await?.history;
-        let mut versions = history.versions.iter().filter(|it| !it.is_tombstone());
-        let has_only_null = versions.all(|it| it.header.version == VersionId::Null);
+        let mut versions = history
+            .versions
+            .iter()
+            .filter(|version| !version.is_tombstone());
+        let has_only_null = versions.all(|version| version.header.version == VersionId::Null);
         Ok(has_only_null.then_some(VersionId::Null))
     }
 
@@ -279,7 +287,8 @@ impl ErasureSet {
         versioning: Versioning,
         recovered: RecoveredKey,
     ) -> Result<(RecoveredKey, bool), Error> {
-        let (record_key, slot) = (&loc.record_key, loc.slot);
+        let record_key = &loc.record_key;
+        let slot = loc.slot;
         let from_all = recover_key_presuming(
             self,
             guard,
@@ -307,7 +316,7 @@ impl ErasureSet {
         recovered
             .history
             .versions
-            .retain(|it| it.header.version == id);
+            .retain(|version| version.header.version == id);
         Ok((recovered, false))
     }
 

@@ -41,7 +41,9 @@ pub(crate) fn place_version(
     preconditions: &Preconditions,
     history: Option<&History>,
 ) -> Result<(), Error> {
-    let current = history.and_then(History::current).map(|it| it.header);
+    let current = history
+        .and_then(History::current)
+        .map(|current| current.header);
     let Preconditions::Foreign(foreign) = preconditions else {
         if let Some(current) = current {
             let next = Timestamp::from_millis(current.modified.as_millis().saturating_add(1));
@@ -51,7 +53,7 @@ pub(crate) fn place_version(
     };
     // The read of the history may have completed an interrupted attempt of the same write.
     for version in history.iter().flat_map(|history| &history.versions) {
-        let is_proven = !history.is_some_and(|it| it.presumed.contains(&version.header));
+        let is_proven = !history.is_some_and(|history| history.presumed.contains(&version.header));
         if version.header.version == foreign.id && !version.is_tombstone() && is_proven {
             check_repeat(foreign, &version.header)?;
         }
@@ -77,9 +79,10 @@ pub(crate) fn place_version(
 }
 
 fn check_repeat(foreign: &ForeignVersion, existing: &RecordHeader) -> Result<(), Error> {
-    match is_rule_disabled(ProtocolRule::ImportOnce) {
-        true => Ok(()),
-        false => foreign.check(existing),
+    if is_rule_disabled(ProtocolRule::ImportOnce) {
+        Ok(())
+    } else {
+        foreign.check(existing)
     }
 }
 
@@ -91,11 +94,13 @@ fn keep_highest<T: Clone, R: Ord>(
     created: NanoTimestamp,
     rank: impl Fn(&T, NanoTimestamp) -> R,
 ) {
-    let ((value, time), (new_value, new_time)) = (stored, incoming);
+    let (value, time) = stored;
+    let (new_value, new_time) = incoming;
     if new_time
         .is_some_and(|new_time| rank(new_value, new_time) > rank(value, time.unwrap_or(created)))
     {
-        (*value, *time) = (new_value.clone(), new_time);
+        *value = new_value.clone();
+        *time = new_time;
     }
 }
 
@@ -113,7 +118,8 @@ impl ErasureSet {
         lease: Lease,
         foreign: &ForeignVersion,
     ) -> Result<(), Error> {
-        let (key, selector) = (&loc.record_key, selector_of_id(foreign.id));
+        let key = &loc.record_key;
+        let selector = selector_of_id(foreign.id);
         let recovered =
             recover_key_presuming(self, guard, key, loc.slot, selector, WaitFor::Quorum).await?;
         if recovered.lease != lease {
@@ -162,7 +168,8 @@ impl ErasureSet {
         if header.modified != foreign.modified {
             return Err(Error::VersionConflict);
         }
-        let (new, created) = (&foreign.values, header.modified.into());
+        let new = &foreign.values;
+        let created = header.modified.into();
         let ObjectMetadata {
             tags,
             lock,
@@ -183,8 +190,9 @@ impl ErasureSet {
             created,
             |is_on, time| (time, *is_on),
         );
-        let is_compliance = |it: &Retention| it.mode == RetentionMode::Compliance;
-        let (old, now) = (lock.retention, self.majority_time());
+        let is_compliance = |retention: &Retention| retention.mode == RetentionMode::Compliance;
+        let old = lock.retention;
+        let now = self.majority_time();
         let needs_clock = new.changed.retention.is_some()
             && old != new.lock.retention
             && old.iter().chain(&new.lock.retention).any(is_compliance);
@@ -196,11 +204,12 @@ impl ErasureSet {
             (&new.lock.retention, new.changed.retention),
             created,
             |retention, time| {
-                let binding = retention.filter(|it| is_compliance(it) && Some(it.until) > now);
+                let binding = retention
+                    .filter(|retention| is_compliance(retention) && Some(retention.until) > now);
                 (
-                    binding.map(|it| it.until),
+                    binding.map(|retention| retention.until),
                     time,
-                    retention.map(|it| (it.until, is_compliance(&it))),
+                    retention.map(|retention| (retention.until, is_compliance(&retention))),
                 )
             },
         );

@@ -124,14 +124,15 @@ impl ErasureSet {
         version: Option<VersionId>,
     ) -> Result<RecoveredKey, Error> {
         let (mut selector, mut fallback) = self.selectors_for(version);
-        let (key, slot) = (&loc.record_key, loc.slot);
+        let key = &loc.record_key;
+        let slot = loc.slot;
         loop {
             let mut recovered =
                 recover_key_presuming(self, guard, key, slot, selector, WaitFor::Quorum).await?;
             let history = &mut recovered.history;
             history
                 .versions
-                .retain(|it| is_requested(version, &it.header));
+                .retain(|record| is_requested(version, &record.header));
             match fallback.take().filter(|_| history.current().is_none()) {
                 Some(next) => selector = next,
                 None => return Ok(recovered),
@@ -355,9 +356,12 @@ impl ErasureSet {
             selector: VersionSelector::All,
         };
         let drive_indices: Vec<usize> = (0..self.len()).collect();
-        let presume = |responses: &DriveResponses| match responses.votes.pending().is_empty() {
-            true => quorum::presumed_listing(&responses.votes),
-            false => None,
+        let presume = |responses: &DriveResponses| {
+            if responses.votes.pending().is_empty() {
+                quorum::presumed_listing(&responses.votes)
+            } else {
+                None
+            }
         };
         let (history, responses) = self
             .query_drives(&request, &drive_indices, self.len(), presume)

@@ -106,7 +106,8 @@ impl ErasureSet {
         if !may_replace_lock {
             return Ok(());
         }
-        let (record_key, null) = (&loc.record_key, VersionSelector::Null);
+        let record_key = &loc.record_key;
+        let null = VersionSelector::Null;
         let recovered =
             recover_key_presuming(self, guard, record_key, loc.slot, null, WaitFor::Quorum).await?;
         if recovered.lease != lease {

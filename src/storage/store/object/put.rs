@@ -65,7 +65,8 @@ impl ErasureSet {
         change.metadata = retained.as_ref().unwrap_or(change.metadata);
         let skip_read =
             change.versioning == Versioning::Off && !change.preconditions.tests_current_version();
-        let (mut prev, mut history) = (SequenceNumber::ZERO, None);
+        let mut prev = SequenceNumber::ZERO;
+        let mut history = None;
         if !skip_read {
             let replaced = (change.versioning == Versioning::Off).then_some(VersionId::Null);
             let recovered = self.recover_requested(&guard, loc, replaced).await?;
@@ -89,9 +90,10 @@ impl ErasureSet {
             inline: self.frames_by_drive(&header, content.frames.as_ref()),
             ready: content.ready,
         };
-        let lease = match is_rule_disabled(ProtocolRule::DecideAndCommitInOneLease) {
-            true => self.leaseholder.lease(loc.slot)?,
-            false => lease,
+        let lease = if is_rule_disabled(ProtocolRule::DecideAndCommitInOneLease) {
+            self.leaseholder.lease(loc.slot)?
+        } else {
+            lease
         };
         let header = self
             .commit_staged(guard, lease, payload, &change, content)

@@ -41,9 +41,10 @@ impl ForeignVersion {
                     || has_same_time && self.etag.is_none_or(|etag| etag == existing.etag)
             }
         };
-        match is_obsolete {
-            true => Err(Error::PreconditionFailed),
-            false => Ok(()),
+        if is_obsolete {
+            Err(Error::PreconditionFailed)
+        } else {
+            Ok(())
         }
     }
 }

@@ -18,7 +18,11 @@ impl TargetId {
     /// Derives an ID from a unique name, such as an ARN. All releases derive the same one.
     pub fn from_name(name: &str) -> Self {
         let digest = md5_of(name.as_bytes());
-        Self(digest.first_chunk().map_or(0, |it| u64::from_be_bytes(*it)))
+        Self(
+            digest
+                .first_chunk()
+                .map_or(0, |bytes| u64::from_be_bytes(*bytes)),
+        )
     }
 }
 
@@ -350,7 +354,8 @@ impl TargetStats {
     /// Adds the statistics of another node.
     pub(crate) fn merge(&mut self, other: Self) {
         if self.name.is_empty() {
-            (self.target, self.name) = (other.target, other.name);
+            self.target = other.target;
+            self.name = other.name;
         }
         self.pending += other.pending;
         self.owner_pending_max = self.owner_pending_max.max(other.owner_pending_max);

@@ -137,7 +137,8 @@ pub(crate) enum MetadataUpdate {
 
 impl MetadataUpdate {
     pub(crate) fn envelope(old: &Envelope, new: &Envelope) -> Self {
-        let (old, new) = (old.to_bytes().into(), new.to_bytes().into());
+        let old = old.to_bytes().into();
+        let new = new.to_bytes().into();
         Self::Envelope { old, new }
     }
 

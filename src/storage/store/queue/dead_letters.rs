@@ -55,7 +55,7 @@ impl DurableQueue {
             let limit = backlog
                 .consumer
                 .as_ref()
-                .map_or(0, |(it, _)| it.dead_letters_max());
+                .map_or(0, |(consumer, _)| consumer.dead_letters_max());
             let stored = backlog.owners.usage_of(id.owner()).dead_letters;
             let count = counts.entry((target, id.owner())).or_insert(stored);
             if *count < limit && backlog.contains(&id) {
@@ -133,7 +133,7 @@ impl DurableQueue {
         let digest = md5_of(&attempt.to_bytes());
         let nonce = digest
             .first_chunk()
-            .map_or(0, |it| u32::from_be_bytes(*it))
+            .map_or(0, |bytes| u32::from_be_bytes(*bytes))
             .max(1);
         let owner = id.owner();
         let kind = if id.is_dead_letter() {

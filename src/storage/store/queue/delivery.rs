@@ -49,7 +49,8 @@ impl DurableQueue {
 
     /// Returns the deliveries that can start, and when the next pause or delay ends.
     fn take_deliveries(self: &Arc<Self>) -> (Vec<Delivery>, Instant) {
-        let (now, mut deliveries) = (Instant::now(), Vec::new());
+        let now = Instant::now();
+        let mut deliveries = Vec::new();
         let mut next_due = now + IDLE_INTERVAL;
         let mut state = self.backlog.state.lock();
         // Taken out, because the check of an entry reads the rest of the state.
@@ -70,7 +71,7 @@ impl DurableQueue {
             }
             next_due = backlog
                 .next_due(now)
-                .map_or(next_due, |it| it.min(next_due));
+                .map_or(next_due, |due| due.min(next_due));
         }
         state.targets = targets;
         (deliveries, next_due)
@@ -86,10 +87,14 @@ impl DurableQueue {
             let numbers = self.sets_of(&id).map(|set| set.number).collect();
             by_sets.entry(numbers).or_default().push(id);
         }
-        let (mut bodies, mut lost) = (BTreeMap::new(), BTreeSet::new());
+        let mut bodies = BTreeMap::new();
+        let mut lost = BTreeSet::new();
         for (numbers, ids) in by_sets {
             // The home set is read last, because an entry may be moving there.
-            let sets: Vec<_> = numbers.iter().filter_map(|it| self.sets.get(*it)).collect();
+            let sets: Vec<_> = numbers
+                .iter()
+                .filter_map(|number| self.sets.get(*number))
+                .collect();
             let mut is_conclusive = !sets.is_empty();
             for set in &sets {
                 is_conclusive &= read_bodies(set, &ids, &mut bodies).await;
@@ -102,7 +107,7 @@ impl DurableQueue {
                         Err(_) => false,
                     };
                 }
-                let is_same_sets = self.sets_of(&id).map(|it| it.number).eq(numbers.clone());
+                let is_same_sets = self.sets_of(&id).map(|set| set.number).eq(numbers.clone());
                 lost.extend((is_conclusive && is_same_sets).then_some(id));
             }
         }
@@ -117,9 +122,10 @@ impl Delivery {
             .iter()
             .filter(|(_, entry)| entry.body.is_none());
         let uncached: Vec<_> = uncached.map(|(id, _)| *id).collect();
-        let (mut bodies, lost) = match uncached.is_empty() {
-            true => Default::default(),
-            false => Box::pin(self.queue.fetch_bodies(uncached)).await,
+        let (mut bodies, lost) = if uncached.is_empty() {
+            Default::default()
+        } else {
+            Box::pin(self.queue.fetch_bodies(uncached)).await
         };
         self.forget_removed(&lost);
         let mut batch = Vec::with_capacity(self.entries.len());
@@ -140,9 +146,9 @@ impl Delivery {
         if !batch.is_empty() {
             self.is_started = true;
             let outcomes = self.consumer.deliver(&batch).await;
-            let open = self.outcomes.iter_mut().filter(|it| it.is_none());
+            let open = self.outcomes.iter_mut().filter(|outcome| outcome.is_none());
             open.zip(outcomes)
-                .for_each(|(it, outcome)| *it = Some(outcome));
+                .for_each(|(pending, outcome)| *pending = Some(outcome));
         }
     }
 
@@ -163,8 +169,10 @@ impl Delivery {
     /// Updates the backlog. Returns the target's availability if that changed, and the indices of
     /// the entries whose failure is to be logged.
     fn apply_outcomes(&self) -> (Option<bool>, Vec<usize>) {
-        let (now, mut state) = (Instant::now(), self.queue.backlog.state.lock());
-        let (mut is_available, mut to_log) = (None, Vec::new());
+        let now = Instant::now();
+        let mut state = self.queue.backlog.state.lock();
+        let mut is_available = None;
+        let mut to_log = Vec::new();
         for (index, ((id, _), outcome)) in self.entries.iter().zip(&self.outcomes).enumerate() {
             if let Some(DeliveryOutcome::Delivered | DeliveryOutcome::Rejected(_)) = outcome {
                 self.queue.remove_entry(&mut state, *id);
@@ -195,27 +203,31 @@ impl Delivery {
         }
         let backlog = state.target(self.target);
         backlog.calls -= 1;
-        let changed = is_available.filter(|it| self.is_started && backlog.set_available(*it, now));
+        let changed = is_available
+            .filter(|available| self.is_started && backlog.set_available(*available, now));
         (changed, to_log)
     }
 
     fn log_availability(&self, is_available: bool) {
         let target = self.queue.backlog.describe(self.target);
         let mut outcomes = self.outcomes.iter().flatten();
-        let error =
-            failure_reason(outcomes.find(|it| matches!(it, DeliveryOutcome::Unavailable(_))));
-        match is_available {
-            true => tracing::info!(target, "queue target is available again"),
-            false => tracing::warn!(
+        let error = failure_reason(
+            outcomes.find(|outcome| matches!(outcome, DeliveryOutcome::Unavailable(_))),
+        );
+        if is_available {
+            tracing::info!(target, "queue target is available again");
+        } else {
+            tracing::warn!(
                 target,
                 error,
                 "queue target is unavailable; entries are kept"
-            ),
+            );
         }
     }
 
     fn log_failure(&self, index: usize) -> Option<()> {
-        let ((_, entry), outcome) = (self.entries.get(index)?, self.outcomes.get(index)?);
+        let (_, entry) = self.entries.get(index)?;
+        let outcome = self.outcomes.get(index)?;
         let target = self.queue.backlog.describe(self.target);
         let record_key = entry.body.as_ref().and_then(decode_body);
         let set = self.queue.sets.first()?;

@@ -80,16 +80,19 @@ pub(super) async fn list_entries(
         });
         Some(async move { (drive_index, page.await) })
     };
-    let roles: Vec<_> = (0..set.len()).map(|it| set.quorum_role(it)).collect();
+    let roles: Vec<_> = (0..set.len()).map(|index| set.quorum_role(index)).collect();
     let first = QueueEntryId::first_of_key(Slot::new(0), 0);
-    let mut pages: FuturesUnordered<_> =
-        (0..set.len()).filter_map(|it| request(it, first)).collect();
-    let (mut listing, mut fenced) = (QueueListing::default(), BTreeSet::new());
+    let mut pages: FuturesUnordered<_> = (0..set.len())
+        .filter_map(|index| request(index, first))
+        .collect();
+    let mut listing = QueueListing::default();
+    let mut fenced = BTreeSet::new();
     let has_quorum = |listing: &QueueListing| listing.voters.len() >= set.standard.read_quorum();
     loop {
-        let next = match has_quorum(&listing) {
-            true => timeout(limit, pages.next()).await.ok().flatten(),
-            false => pages.next().await,
+        let next = if has_quorum(&listing) {
+            timeout(limit, pages.next()).await.ok().flatten()
+        } else {
+            pages.next().await
         };
         let Some((drive_index, page)) = next else {
             break;
@@ -133,10 +136,8 @@ pub(super) async fn read_bodies(
             let Some(drive) = set.drives.get(drive_index).filter(|_| !changes.is_empty()) else {
                 break;
             };
-            let (role, target) = (
-                set.quorum_role(drive_index),
-                ids.first().map(|id| id.target),
-            );
+            let role = set.quorum_role(drive_index);
+            let target = ids.first().map(|id| id.target);
             let read = drive.read_queue(QueueRead { changes, target });
             if let Ok(Ok(entries)) = timeout(DRIVE_TIMEOUT, read).await {
                 bodies.extend(entries.into_iter().map(|entry| (entry.id, entry.body)));

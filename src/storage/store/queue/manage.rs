@@ -115,7 +115,7 @@ impl DurableQueue {
                 if selection
                     .bucket
                     .as_ref()
-                    .is_none_or(|it| *it == entry.bucket)
+                    .is_none_or(|bucket| *bucket == entry.bucket)
                 {
                     selected.push((id, entry));
                 }
@@ -131,7 +131,7 @@ impl DurableQueue {
     fn to_listed_entry(&self, id: &QueueEntryId, body: &Bytes) -> ListedQueueEntry {
         let described = decode_body(body).and_then(|(record_key, payload)| {
             let mut rules = self.backlog.rules.iter();
-            let summary = rules.find_map(|it| it.summarize(TargetId(id.target), &payload))?;
+            let summary = rules.find_map(|rules| rules.summarize(TargetId(id.target), &payload))?;
             Some((
                 String::from_utf8_lossy(record_key.key()).into_owned(),
                 summary,

@@ -17,18 +17,24 @@ const OVERFLOW_TIMEOUT: Duration = Duration::from_secs(30);
 impl DurableQueue {
     /// Checks all targets periodically. Runs forever.
     pub(super) async fn supervise_targets(&self) {
-        let (mut unnamed_before, mut unnamed_last) = (BTreeSet::new(), BTreeSet::new());
+        let mut unnamed_before = BTreeSet::new();
+        let mut unnamed_last = BTreeSet::new();
         loop {
             sleep(CHECK_INTERVAL).await;
             let targets: Vec<TargetId> = {
                 let mut state = self.backlog.state.lock();
-                state.targets.values_mut().for_each(|it| it.compact());
+                state
+                    .targets
+                    .values_mut()
+                    .for_each(|backlog| backlog.compact());
                 state.targets.keys().copied().collect()
             };
-            targets.iter().for_each(|it| self.log_overflows(*it));
-            join_all(targets.iter().map(|it| self.report_overflow(*it))).await;
+            targets
+                .iter()
+                .for_each(|target| self.log_overflows(*target));
+            join_all(targets.iter().map(|target| self.report_overflow(*target))).await;
             let unnamed = targets.into_iter();
-            let unnamed = unnamed.filter(|it| self.backlog.target_name(*it).is_none());
+            let unnamed = unnamed.filter(|target| self.backlog.target_name(*target).is_none());
             let unnamed: BTreeSet<_> = unnamed.collect();
             // A target that is replaced may briefly have no name, so three checks must agree.
             for target in &(&(&unnamed & &unnamed_last) & &unnamed_before) {
@@ -65,11 +71,12 @@ impl DurableQueue {
         }
         let is_recorded = timeout(OVERFLOW_TIMEOUT, consumer.handle_overflow()).await == Ok(true);
         let mut state = self.backlog.state.lock();
-        match is_recorded {
-            true => markers
+        if is_recorded {
+            markers
                 .into_iter()
-                .for_each(|id| self.remove_entry(&mut state, id)),
-            false => state.target(target).reopen_markers(),
+                .for_each(|id| self.remove_entry(&mut state, id));
+        } else {
+            state.target(target).reopen_markers();
         }
         Some(())
     }

@@ -55,9 +55,10 @@ impl DurableQueue {
         loop {
             let grants = self.backlog.grants.load(Ordering::Acquire);
             if grants != loaded_grants && set.uses_queue() {
-                match self.load(set).await {
-                    true => loaded_grants = grants,
-                    false => sleep(LOAD_RETRY_DELAY).await,
+                if self.load(set).await {
+                    loaded_grants = grants;
+                } else {
+                    sleep(LOAD_RETRY_DELAY).await;
                 }
             }
             sleep(POLL_INTERVAL).await;
@@ -122,7 +123,8 @@ impl DurableQueue {
     ///
     /// An entry of this lease was either added by its commit, or moved here from another set.
     async fn load_slot(&self, set: &Arc<ErasureSet>, lease: Lease, listing: &QueueListing) {
-        let (slot, mut unmarked) = (lease.fence.slot, Vec::new());
+        let slot = lease.fence.slot;
+        let mut unmarked = Vec::new();
         {
             let mut state = self.backlog.state.lock();
             for (id, copies) in in_slot(&listing.entries, slot) {
@@ -208,7 +210,9 @@ impl DurableQueue {
         // The wait also ends if the lease is released, but such a commit can still succeed.
         let current = set.leaseholder.lease(lease.fence.slot).ok();
         current.filter(|current| current.epoch == lease.epoch)?;
-        let (mut incomplete, mut outgoing, mut lacking) = (Vec::new(), Vec::new(), DriveMask::NONE);
+        let mut incomplete = Vec::new();
+        let mut outgoing = Vec::new();
+        let mut lacking = DriveMask::NONE;
         for (id, copies) in listed() {
             if self.backlog.state.lock().is_pending(id) {
                 let missing = listing.scanned.without(copies.drives);
@@ -268,9 +272,9 @@ impl DurableQueue {
             let home = self
                 .sets
                 .get(home)
-                .filter(|it| it.number != source.number)?;
+                .filter(|home| home.number != source.number)?;
             let home_lease = home.leaseholder.lease(lease.fence.slot).ok();
-            let home_lease = home_lease.filter(|it| it.epoch == lease.epoch)?;
+            let home_lease = home_lease.filter(|held| held.epoch == lease.epoch)?;
             for ids in ids.chunks(BODIES_PER_REQUEST) {
                 let all = DriveMask::all(home.len());
                 let copied = copy_entries(source, ids, home, home_lease, all).await?;
@@ -306,7 +310,8 @@ async fn copy_entries(
     lease: Lease,
     drives: DriveMask,
 ) -> Option<DriveMask> {
-    let (mut ids, mut bodies) = (ids.to_vec(), BTreeMap::new());
+    let mut ids = ids.to_vec();
+    let mut bodies = BTreeMap::new();
     ids.sort_by_key(|id| id.target);
     read_bodies(from, &ids, &mut bodies).await;
     let entry = |id| bodies.remove(&id).map(|body| QueueEntry { id, body });
@@ -330,11 +335,9 @@ async fn decide_record(set: &Arc<ErasureSet>, id: QueueEntryId) -> bool {
     let Ok(guard) = set.leaseholder.lock(&record_key).await else {
         return false;
     };
-    let (slot, all, wait_for) = (
-        id.change.slot,
-        VersionSelector::All,
-        WaitFor::OnlineWithTimeout,
-    );
+    let slot = id.change.slot;
+    let all = VersionSelector::All;
+    let wait_for = WaitFor::OnlineWithTimeout;
     let recovered = Box::pin(recover_key_presuming(
         set,
         &guard,
@@ -344,5 +347,5 @@ async fn decide_record(set: &Arc<ErasureSet>, id: QueueEntryId) -> bool {
         wait_for,
     ));
     let recovered = recovered.await;
-    recovered.is_ok_and(|it| it.responses.votes.responded().len() == set.len())
+    recovered.is_ok_and(|recovered| recovered.responses.votes.responded().len() == set.len())
 }

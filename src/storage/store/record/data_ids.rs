@@ -36,7 +36,8 @@ impl DataIdGenerator {
         let [first, .., last] = &mut bytes;
         let mut batch = self.0.lock();
         if batch.remaining == 0 {
-            (batch.directory_bytes, batch.remaining) = ((*first, *last), IDS_PER_BATCH);
+            batch.directory_bytes = (*first, *last);
+            batch.remaining = IDS_PER_BATCH;
         }
         batch.remaining -= 1;
         (*first, *last) = batch.directory_bytes;

@@ -455,7 +455,9 @@ fn put_lock(out: &mut Vec<u8>, lock: ObjectLock) {
         Some(RetentionMode::Governance) => 1,
         Some(RetentionMode::Compliance) => 2,
     });
-    let until = lock.retention.map_or(0, |it| it.until.as_millis());
+    let until = lock
+        .retention
+        .map_or(0, |retention| retention.until.as_millis());
     out.extend_from_slice(&until.to_le_bytes());
 }
 
@@ -755,13 +757,13 @@ mod tests {
     #[test]
     fn checksum_algorithm_round_trips_wherever_it_is_stored() {
         let changes: [fn(&mut ObjectMetadata, ChecksumKind); 3] = [
-            |it, kind| it.checksums[0].kind = kind,
-            |it, kind| it.extents[0].checksum.as_mut().unwrap().kind = kind,
-            |it, kind| it.required_checksum.as_mut().unwrap().kind = kind,
+            |metadata, kind| metadata.checksums[0].kind = kind,
+            |metadata, kind| metadata.extents[0].checksum.as_mut().unwrap().kind = kind,
+            |metadata, kind| metadata.required_checksum.as_mut().unwrap().kind = kind,
         ];
         for (kind, change) in ChecksumKind::ALL
             .into_iter()
-            .flat_map(|kind| changes.map(|it| (kind, it)))
+            .flat_map(|kind| changes.map(|change| (kind, change)))
         {
             let mut metadata = ObjectMetadata {
                 checksums: sample().checksums,

@@ -70,7 +70,8 @@ struct CopiedParts {
 
 impl Drop for CopiedParts {
     fn drop(&mut self) {
-        let (set, upload_loc) = (Arc::clone(&self.set), self.upload_loc.clone());
+        let set = Arc::clone(&self.set);
+        let upload_loc = self.upload_loc.clone();
         tokio::spawn(async move {
             // Acquire the lock again, because a commit that references the parts may still be
             // pending.
@@ -123,7 +124,8 @@ impl KeyRelocation {
                 MoveOutcome::Remaining
             });
         }
-        let (key, slot) = (&self.key, self.location.slot);
+        let key = &self.key;
+        let slot = self.location.slot;
         let missing =
             |header: &&RecordHeader| is_large(header) && !copies.contains_key(&header.seq);
         if versions.iter().any(|header| missing(&header))
@@ -163,7 +165,8 @@ impl KeyRelocation {
         let mut payload = copy.payload;
         let record = Arc::make_mut(&mut payload.record);
         record.header.prev = predecessor(&record.header, &target.recovered.history.versions);
-        let (guard, lease) = (target.guard.clone(), target.recovered.lease);
+        let guard = target.guard.clone();
+        let lease = target.recovered.lease;
         let Some(parts) = copy.parts else {
             return self.target.commit(guard, lease, payload).await.map(drop);
         };
@@ -260,7 +263,8 @@ impl KeyRelocation {
                 part_metadata(extent.clone()),
             );
             let bytes = version.stream(ByteRange::full(extent.size)).boxed();
-            let (loc, class) = (parts.upload_loc.part(extent.number), header.class);
+            let loc = parts.upload_loc.part(extent.number);
+            let class = header.class;
             let (content, reencoded) = match self
                 .target
                 .reencode_extent(&loc, class, extent, bytes)
@@ -304,10 +308,8 @@ impl KeyRelocation {
 
     /// Starts or ends the key's grace period after an attempt to move it.
     pub(crate) fn track_damage(&self, error: Option<&Error>) {
-        let (mut since, record_key) = (
-            self.source.unmovable_since.lock(),
-            self.key_location().record_key,
-        );
+        let mut since = self.source.unmovable_since.lock();
+        let record_key = self.key_location().record_key;
         match error {
             Some(Error::Damaged) => _ = since.entry(record_key).or_insert_with(Instant::now),
             Some(_) => {}
@@ -317,7 +319,8 @@ impl KeyRelocation {
 
     /// Copies what remains of the key's lost versions, once the grace period has passed.
     async fn copy_lost(&self) -> Result<StagedCopies, Error> {
-        let (loc, mut copies) = (self.key_location(), StagedCopies::new());
+        let loc = self.key_location();
+        let mut copies = StagedCopies::new();
         let since = self
             .source
             .unmovable_since
@@ -338,7 +341,10 @@ impl KeyRelocation {
                 Err(Error::Damaged) => self.copy_without_shards(header).await?,
                 copy => copy?,
             };
-            let replaced = match version.previous.filter(|it| it.version == header.version) {
+            let replaced = match version
+                .previous
+                .filter(|previous| previous.version == header.version)
+            {
                 Some(previous) => Some(Box::new(self.stage_copy(&previous, false).await?)),
                 None => None,
             };
@@ -355,7 +361,8 @@ impl KeyRelocation {
     }
 
     async fn copy_without_shards(&self, header: &RecordHeader) -> Result<StagedCopy, Error> {
-        let (loc, geometry) = (self.key_location(), self.target.standard);
+        let loc = self.key_location();
+        let geometry = self.target.standard;
         let rotation = loc.rotation(geometry);
         let mut record = header_only(RecordHeader {
             seq: SequenceNumber::ZERO,
@@ -379,9 +386,10 @@ impl KeyRelocation {
             metadata
                 .extents
                 .iter_mut()
-                .for_each(|it| self.adapt_lost_extent(it));
+                .for_each(|extent| self.adapt_lost_extent(extent));
             let record = Arc::make_mut(&mut record);
-            (record.files, record.metadata) = (metadata.files().collect(), metadata.encode());
+            record.files = metadata.files().collect();
+            record.metadata = metadata.encode();
         }
         let payload = CommitPayload {
             record_key: loc.record_key,
@@ -403,11 +411,9 @@ impl KeyRelocation {
         copy: StagedCopy,
         lost: LostCopy,
     ) -> Result<LeaseRelease<'_>, Error> {
-        let (leaseholder, lease, loc) = (
-            &self.target.leaseholder,
-            target.recovered.lease,
-            self.key_location(),
-        );
+        let leaseholder = &self.target.leaseholder;
+        let lease = target.recovered.lease;
+        let loc = self.key_location();
         let mut release = LeaseRelease(&self.target, Some(lease));
         let first = leaseholder.next_seq(lease)?;
         if let Some(replaced) = lost.replaced {
@@ -447,7 +453,8 @@ impl KeyRelocation {
             return Err(NOT_LEASEHOLDER);
         }
         let header = &mut Arc::make_mut(&mut copy.payload.record).header;
-        (header.seq, header.prev) = (seq, predecessor(header, &target.recovered.history.versions));
+        header.prev = predecessor(header, &target.recovered.history.versions);
+        header.seq = seq;
         let written = replicate_record(&self.target, lease, copy.payload).await;
         (usize::try_from(written) == Ok(self.target.len()))
             .then_some(())

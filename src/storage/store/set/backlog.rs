@@ -88,7 +88,9 @@ impl BacklogState {
 
     /// Returns whether `epoch` is that of the slot's latest grant.
     pub(crate) fn is_current(&self, slot: Slot, epoch: Epoch) -> bool {
-        self.slots.get(&slot).is_some_and(|it| it.epoch == epoch)
+        self.slots
+            .get(&slot)
+            .is_some_and(|load| load.epoch == epoch)
     }
 
     /// Returns the epoch of the slot's latest grant.
@@ -101,7 +103,7 @@ impl BacklogState {
         let key = (key.slot, key.key_hash());
         self.targets
             .get(&target)
-            .is_some_and(|it| it.entries_of(key).nth(count).is_some())
+            .is_some_and(|backlog| backlog.entries_of(key).nth(count).is_some())
     }
 
     /// Returns whether the slot's entries in a set are known.
@@ -112,7 +114,7 @@ impl BacklogState {
 
     /// Records that the slot's entries in a set are known, unless the lease has ended.
     pub(crate) fn mark_loaded(&mut self, slot: Slot, epoch: Epoch, set: usize) {
-        if let Some(load) = self.slots.get_mut(&slot).filter(|it| it.epoch == epoch) {
+        if let Some(load) = self.slots.get_mut(&slot).filter(|load| load.epoch == epoch) {
             load.sets.push(set);
             let targets = self.targets.values_mut();
             targets.for_each(|target| target.schedule_slot(slot));

@@ -65,7 +65,10 @@ pub(crate) async fn fence_earlier_leaseholders(set: &Arc<ErasureSet>) -> SlotMas
     unfenced.retain(|lease| !raised(lease));
     raise_fences(set, unfenced).await;
     let leases = set.leaseholder.leases().into_iter();
-    leases.filter(raised).map(|it| it.fence.slot).collect()
+    leases
+        .filter(raised)
+        .map(|lease| lease.fence.slot)
+        .collect()
 }
 
 /// Fails with `FENCED` if a read quorum knows of a newer grant.

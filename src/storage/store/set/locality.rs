@@ -26,9 +26,10 @@ impl ErasureSet {
     pub(crate) fn geometry_for_size(&self, geometry: Geometry, size: u64) -> Geometry {
         // Without parity, a record needs all drives, which more parity would silently change.
         let is_tiny = (1..=TINY_OBJECT_MAX).contains(&size) && geometry.parity() > 0;
-        match is_tiny && self.has_remote_drives() {
-            true => geometry.with_data_at_most(geometry.read_quorum()),
-            false => geometry,
+        if is_tiny && self.has_remote_drives() {
+            geometry.with_data_at_most(geometry.read_quorum())
+        } else {
+            geometry
         }
     }
 

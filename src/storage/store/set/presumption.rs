@@ -28,7 +28,8 @@ impl PresumptionDelay {
     pub(crate) fn observe(&self, has_majority: bool) {
         let mut state = self.0.lock();
         if state.lacks_majority == has_majority {
-            (state.lacks_majority, state.changed_at) = (!has_majority, Some(Instant::now()));
+            state.lacks_majority = !has_majority;
+            state.changed_at = Some(Instant::now());
         }
     }
 

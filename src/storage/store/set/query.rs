@@ -93,7 +93,12 @@ impl ErasureSet {
         self.stragglers.sort_slow_last(&mut requests.order);
         let mut local_response = None;
         let is_lookup = request.raise_fence.is_none() && request.selector != VersionSelector::All;
-        if is_lookup && requests.order.first().is_some_and(|it| self.is_local(*it)) {
+        if is_lookup
+            && requests
+                .order
+                .first()
+                .is_some_and(|index| self.is_local(*index))
+        {
             requests.send(1);
             local_response = requests.running.next().now_or_never().flatten();
             if let Some((_, _, Ok(records))) = &local_response {
@@ -158,9 +163,10 @@ impl ErasureSet {
             responses.saw_corruption = true;
             self.report_corruption(&request.record_key, request.slot);
         }
-        match is_rule_disabled(ProtocolRule::FailureIsNotAbsence) {
-            true => responses.votes.add_vote(drive_index, Vec::new()),
-            false => responses.votes.add_failure(drive_index),
+        if is_rule_disabled(ProtocolRule::FailureIsNotAbsence) {
+            responses.votes.add_vote(drive_index, Vec::new());
+        } else {
+            responses.votes.add_failure(drive_index);
         }
     }
 

@@ -120,7 +120,8 @@ impl WaitBudget {
         let ops = ops.enumerate();
         let ops = ops.map(|(drive_index, op)| async move { (drive_index, op.await) });
         let mut running: FuturesUnordered<_> = ops.collect();
-        let (mut pending, mut done) = (DriveMask::all(running.len()), DriveMask::NONE);
+        let mut pending = DriveMask::all(running.len());
+        let mut done = DriveMask::NONE;
         while !pending.is_empty() {
             let next = if done.len() < needed {
                 running.next().await

@@ -78,7 +78,8 @@ impl UnderReplicated {
         merged.drives = merged.drives.intersection(state.drives);
         merged.needed = merged.needed.max(state.needed);
         merged.tracked_at = Instant::now();
-        (merged.generation, merged.failing_since) = (merged.generation + 1, None);
+        merged.generation += 1;
+        merged.failing_since = None;
     }
 
     /// Returns the states of an upload's parts, given the prefix of their record keys.
@@ -138,8 +139,8 @@ impl UnderReplicated {
         };
         match &report {
             Ok(report) if report.lost == 0 && !report.stale_after.is_empty() => {
-                (state.drives, state.failing_since) =
-                    (DriveMask::all(drives).without(report.stale_after), None);
+                state.drives = DriveMask::all(drives).without(report.stale_after);
+                state.failing_since = None;
             }
             // The key is healthy or lost. Either way, keeping a node running does not help it.
             Ok(_) | Err(Error::Damaged) => _ = entries.remove(record_key),
@@ -213,7 +214,8 @@ impl ErasureSet {
     /// Returns how many fewer drive failures the weakest tracked version in this process's slots
     /// tolerates than a complete version of the standard class.
     pub(crate) fn missing_shards(&self) -> usize {
-        let (counted, standard) = (self.counted_drives(), self.classes.read().standard.data());
+        let counted = self.counted_drives();
+        let standard = self.classes.read().standard.data();
         let states = Vec::from_iter(self.under_replicated.0.lock().entries.values().copied());
         let missing = |state: &ReplicationState| {
             (counted.without(state.drives).len() + state.needed).saturating_sub(standard)

@@ -202,7 +202,8 @@ mod tests {
 
     #[test]
     fn checkpoint_stores_unrepaired_keys_of_all_sets_first() {
-        let (first, second) = (full_list(), full_list());
+        let first = full_list();
+        let second = full_list();
         second.mark_unrepaired(&record_key("z"));
         let checkpoint = encode_checkpoint(&[(0, &first), (1, &second)]);
         let mut rest = checkpoint.as_slice();

@@ -67,17 +67,19 @@ impl ErasureSet {
         };
         let writable = self.writable_drives(RecordKind::Object);
         let responsive = writable.without(self.exclusions.current());
-        match responsive == writable || policy.can_write_safely(responsive) {
-            true => (policy, responsive),
-            false => (policy, writable),
+        if responsive == writable || policy.can_write_safely(responsive) {
+            (policy, responsive)
+        } else {
+            (policy, writable)
         }
     }
 
     /// Returns the drives that are expected to store this record promptly.
     pub(crate) fn healthy_for(&self, header: &RecordHeader) -> DriveMask {
-        match header.adds_shards() {
-            true => self.write_plan(header.class).1,
-            false => self.writable_drives(header.kind),
+        if header.adds_shards() {
+            self.write_plan(header.class).1
+        } else {
+            self.writable_drives(header.kind)
         }
     }
 

@@ -61,14 +61,16 @@ pub(crate) fn shard_state(
     drive_index: usize,
     frame: Option<Bytes>,
 ) -> ShardHealth {
-    let (mut single_frame, mut shards) = (vec![None; set.len()], vec![None; set.len()]);
+    let mut single_frame = vec![None; set.len()];
+    let mut shards = vec![None; set.len()];
     if let Some(slot) = single_frame.get_mut(drive_index) {
         *slot = frame;
     }
     verify_frames(set, extent, &single_frame, &mut shards);
-    match shards.iter().any(Option::is_some) {
-        true => ShardHealth::Good,
-        false => ShardHealth::Bad,
+    if shards.iter().any(Option::is_some) {
+        ShardHealth::Good
+    } else {
+        ShardHealth::Bad
     }
 }
 

@@ -29,7 +29,8 @@ const MIN_DOWNLOAD_STRIPES: u64 = 3;
 impl ExtentReader {
     /// Enables read-ahead for a sequential read of all stripes. Waits until `budget` has capacity.
     pub(crate) async fn with_read_ahead(mut self, budget: &BufferBudget) -> Self {
-        let (file_len, drives) = (self.layout.file_len(), self.readers.len());
+        let file_len = self.layout.file_len();
+        let drives = self.readers.len();
         let windows = (file_len.min(WINDOW_LEN as u64) * drives as u64).div_ceil(WINDOW_LEN as u64);
         let permit = Arc::clone(&budget.0).acquire_many_owned(u32::try_from(windows).unwrap_or(1));
         let permit = permit.await.ok().map(Arc::new);
@@ -41,7 +42,8 @@ impl ExtentReader {
     /// small and memory is available.
     pub(crate) fn read_ahead_remote_drives(&mut self, stripes: RangeInclusive<u64>) {
         let (first, last) = stripes.into_inner();
-        let (set, frame_len) = (Arc::clone(&self.set), self.layout.frame_len(first));
+        let set = Arc::clone(&self.set);
+        let frame_len = self.layout.frame_len(first);
         if last - first + 1 < MIN_DOWNLOAD_STRIPES
             || frame_len >= REMOTE_WINDOW_LEN
             || !set.has_remote_drives()
@@ -56,9 +58,10 @@ impl ExtentReader {
         };
         let end = self.layout.frame_offset(last) + self.layout.frame_len(last) as u64;
         self.wrap_readers(end, Some(Arc::new(permit)), |drive_index| {
-            match set.is_local(drive_index) {
-                true => Mode::Off,
-                false => Mode::Remote,
+            if set.is_local(drive_index) {
+                Mode::Off
+            } else {
+                Mode::Remote
             }
         });
     }
@@ -124,7 +127,8 @@ impl ReadAheadReader {
 
     /// Returns the window that contains `frame`, and starts reads as necessary.
     fn window_for(&self, frame: ShardRead) -> Window {
-        let (start, end) = (frame.offset, frame.offset + frame.len as u64);
+        let start = frame.offset;
+        let end = frame.offset + frame.len as u64;
         let covers = |window: &Window| window.range.start <= start && end <= window.range.end;
         let mut windows = self.windows.lock();
         let passed = windows.iter().take_while(|window| !covers(window)).count();
@@ -169,7 +173,8 @@ impl ShardReader for ReadAheadReader {
             return read(&self.readers, self.drive_index, frame);
         }
         frame.direct = self.mode == Mode::Direct;
-        let (readers, drive_index) = (Arc::clone(&self.readers), self.drive_index);
+        let readers = Arc::clone(&self.readers);
+        let drive_index = self.drive_index;
         let window = self.window_for(frame);
         let mode = self.mode;
         Box::pin(async move {

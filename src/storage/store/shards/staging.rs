@@ -99,9 +99,10 @@ impl ErasureSet {
     ) -> Result<(StagedData, ObjectMetadata), WriteError<B::Error>> {
         self.wait_for_writable_drives(class).await;
         let is_small = size == 0 || size <= INLINE_MAX && loc.part == 0;
-        let geometry = match is_small {
-            true => self.geometry_for_size(self.geometry(class), size),
-            false => self.geometry(class),
+        let geometry = if is_small {
+            self.geometry_for_size(self.geometry(class), size)
+        } else {
+            self.geometry(class)
         };
         let data = match (is_small, body.salt()) {
             // The salt is random and not secret, so using it as the ID saves a system call.
@@ -131,12 +132,14 @@ impl ErasureSet {
         } else if is_small {
             extent.data_location = DataLocation::Inline;
             let (encoded, md5, crc) = self.encode_inline(geometry, &key, size, body).await?;
-            (extent.md5, extent.crc) = (md5, crc);
+            extent.md5 = md5;
+            extent.crc = crc;
             (Some(encoded), DriveMask::all(self.len()))
         } else {
             extent.data_location = DataLocation::File;
             let (ready, md5, crc) = self.stage_files(loc, &extent, class, &key, body).await?;
-            (extent.md5, extent.crc) = (md5, crc);
+            extent.md5 = md5;
+            extent.crc = crc;
             (None, ready)
         };
         let mut metadata = body.finish(extent.md5).map_err(WriteError::Body)?;
@@ -203,13 +206,13 @@ impl ErasureSet {
         let mut remainder = Bytes::new();
         let mut slow = false;
         for stripe in 0..layout.stripes() {
-            let (len, offset) = (layout.block_len(stripe), layout.frame_offset(stripe));
+            let len = layout.block_len(stripe);
+            let offset = layout.frame_offset(stripe);
             let block_layout = BlockLayout::aligned(geometry, len, offset);
-            let buffer = match slow {
-                true => Buffer::unpooled(block_layout.buffer_len()),
-                false => {
-                    Buffer::pooled(&self.services.upload_pool, block_layout.buffer_len()).await?
-                }
+            let buffer = if slow {
+                Buffer::unpooled(block_layout.buffer_len())
+            } else {
+                Buffer::pooled(&self.services.upload_pool, block_layout.buffer_len()).await?
             };
             let started = Instant::now();
             let mut block = Block::new(buffer, block_layout);
@@ -380,9 +383,11 @@ impl ShardWriters {
     async fn append(&mut self, encoded: EncodedBlock) -> Result<(), Error> {
         let frames = self.shards.iter().map(|shard| encoded.frame(*shard));
         let ops = self.writers.iter_mut().zip(frames).enumerate();
-        let (set, full) = (&*self.set, &self.full);
+        let set = &*self.set;
+        let full = &self.full;
         let ops = ops.map(|(index, (stage, frame))| append(stage, frame, set, index, full));
-        let (stragglers, needed) = (&self.set.stragglers, self.needed);
+        let stragglers = &self.set.stragglers;
+        let needed = self.needed;
         let succeeded = self.budget.wait(stragglers, ops, needed).await;
         for (drive_index, stage) in self.writers.iter_mut().enumerate() {
             if !succeeded.contains(drive_index) {
@@ -401,7 +406,8 @@ impl ShardWriters {
 
     /// Syncs all files and returns the drives that succeeded.
     async fn finish(mut self) -> Result<DriveMask, Error> {
-        let (set, full) = (&*self.set, &self.full);
+        let set = &*self.set;
+        let full = &self.full;
         let finish = |(index, stage): (usize, Option<Box<dyn ShardStager>>)| async move {
             match stage {
                 Some(stage) => check_result(stage.finish().await, set, index, full),
@@ -410,7 +416,8 @@ impl ShardWriters {
         };
         let writers = std::mem::take(&mut self.writers);
         let ops = writers.into_iter().enumerate().map(finish);
-        let (stragglers, needed) = (&self.set.stragglers, self.needed);
+        let stragglers = &self.set.stragglers;
+        let needed = self.needed;
         let ready = self.budget.wait(stragglers, ops, needed).await;
         if ready.len() < self.needed {
             return Err(staging_error(full));
@@ -451,8 +458,9 @@ fn check_result<T>(
 
 /// Returns the error to report when too few drives stored their shards.
 fn staging_error(full: &AtomicBool) -> Error {
-    match full.load(Ordering::Relaxed) {
-        true => Error::Full,
-        false => Error::Unavailable(Cause::StagingQuorum),
+    if full.load(Ordering::Relaxed) {
+        Error::Full
+    } else {
+        Error::Unavailable(Cause::StagingQuorum)
     }
 }

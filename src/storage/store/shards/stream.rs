@@ -166,9 +166,10 @@ impl StoredVersion {
         let in_files = ranges.iter().map(|(extent, _)| extent);
         let in_files = in_files.filter(|extent| extent.data_location == DataLocation::File);
         let files: Arc<[DataId]> = in_files.map(|extent| extent.data).collect();
-        let readers = match files.is_empty() {
-            true => [].into(),
-            false => Arc::clone(self.readers.get_or_init(|| self.set.open_readers(&files))),
+        let readers = if files.is_empty() {
+            [].into()
+        } else {
+            Arc::clone(self.readers.get_or_init(|| self.set.open_readers(&files)))
         };
         stream::iter(ranges).flat_map(move |(extent, extent_range)| {
             Arc::clone(&self).stream_extent(
@@ -243,7 +244,8 @@ impl StoredVersion {
         let mut check =
             whole.then(|| (crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme), 0));
         let chunks = blocks.map(move |block| {
-            let (_active, chunks) = (&active, block?);
+            let _active = &active;
+            let chunks = block?;
             if let Some((crc, seen)) = &mut check {
                 for chunk in &chunks {
                     crc.update(chunk);
@@ -263,9 +265,10 @@ impl StoredVersion {
                 Err(error) => vec![Err(error)],
             })
         };
-        match offload {
-            true => poll_on_thread(chunks).map(flat).flatten().boxed(),
-            false => chunks.map(flat).flatten().boxed(),
+        if offload {
+            poll_on_thread(chunks).map(flat).flatten().boxed()
+        } else {
+            chunks.map(flat).flatten().boxed()
         }
     }
 
@@ -313,7 +316,8 @@ impl ExtentSource {
 
     /// Looks up the version again and returns a reader for the current shards of the same data.
     async fn reopen(&self, verification: Verification) -> Option<ExtentReader> {
-        let (set, original) = (&self.version.set, &self.version.stored_header);
+        let set = &self.version.set;
+        let original = &self.version.stored_header;
         let loc = self.version.may_look_up.then_some(&self.version.loc)?;
         let current = set.find(loc, Some(original.version)).await.ok()?;
         let fingerprint = |extent: &Extent| (extent.number, extent.size, extent.crc);

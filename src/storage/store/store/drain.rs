@@ -83,9 +83,10 @@ impl Store {
             sleep(POLL_INTERVAL).await;
         }
         // Another pool may have come into use meanwhile.
-        Ok(match self.pools.is_current(&map) {
-            true => held,
-            false => SlotMask::default(),
+        Ok(if self.pools.is_current(&map) {
+            held
+        } else {
+            SlotMask::default()
         })
     }
 
@@ -146,8 +147,10 @@ mod tests {
 
     #[test]
     fn entry_is_removed_when_last_write_ends() {
-        let (writes, bucket) = (Arc::new(ActiveWrites::default()), BucketId::from_u64(1));
-        let (first, second) = (writes.start(bucket), writes.start(bucket));
+        let writes = Arc::new(ActiveWrites::default());
+        let bucket = BucketId::from_u64(1);
+        let first = writes.start(bucket);
+        let second = writes.start(bucket);
         drop(first);
         assert!(writes.has_writes(bucket) && !writes.has_writes(BucketId::from_u64(2)));
         drop(second);

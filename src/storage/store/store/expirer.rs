@@ -153,7 +153,8 @@ impl<'a> Expirer<'a> {
     /// [`Error::Unavailable`] if a scanned set lacks a read quorum.
     pub fn scan(self, scan: &'a ExpiryScan) -> BoxFuture<'a, Result<ExpiryPage, Error>> {
         Box::pin(async move {
-            let (versions, uploads) = (scan.rules.version_prefixes(), scan.rules.upload_prefixes());
+            let versions = scan.rules.version_prefixes();
+            let uploads = scan.rules.upload_prefixes();
             let done = scan.position.prefixes_done;
             let upload_prefix = uploads.get(done.saturating_sub(versions.len()));
             let mut page = match (versions.get(done), upload_prefix) {
@@ -267,13 +268,18 @@ impl<'a> Expirer<'a> {
             prefixes_done: scan.position.prefixes_done,
             after: Some((upload_loc.key.as_str().to_owned(), Some(upload_loc.id))),
         });
-        let (scanned, Clock { now, day }) = (uploads.len() as u64, scan.clock);
+        let scanned = uploads.len() as u64;
+        let Clock { now, day } = scan.clock;
         let due = uploads.into_iter().filter_map(|(upload_loc, header)| {
             let key = upload_loc.key;
             let deadline = scan
                 .rules
                 .upload_deadline(key.as_str(), header.modified, day);
-            let rule = deadline.filter(|it| it.at <= now)?.rule.id.clone();
+            let rule = deadline
+                .filter(|deadline| deadline.at <= now)?
+                .rule
+                .id
+                .clone();
             let kind = ActionKind::AbortUpload;
             Some(DueKey {
                 key,
@@ -318,7 +324,8 @@ impl<'a> Expirer<'a> {
 /// Returns the slot whose leaseholder scans a set. The stride is near the golden section of the
 /// slots, so that consecutive sets get different nodes.
 fn scanner_slot(global_id: usize) -> Slot {
-    let (pool, index) = (global_id >> 16, global_id & 0xffff);
+    let pool = global_id >> 16;
+    let index = global_id & 0xffff;
     let slot = (pool * 101 + index) * 633 % usize::from(Slot::COUNT);
     Slot::new(slot as u16)
 }

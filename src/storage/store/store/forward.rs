@@ -60,9 +60,10 @@ impl ErasureSet {
         Box::pin(async move {
             let deadline = RetryDeadline::new();
             loop {
-                let response = match self.leaseholder.holds(loc.slot) {
-                    true => self.execute(&loc.record_key, &op).await,
-                    false => self.forward(loc.slot, self.encode_request(loc, &op)).await,
+                let response = if self.leaseholder.holds(loc.slot) {
+                    self.execute(&loc.record_key, &op).await
+                } else {
+                    self.forward(loc.slot, self.encode_request(loc, &op)).await
                 };
                 if !deadline.wait_for_retry(&response).await {
                     return response;
@@ -116,7 +117,8 @@ impl ErasureSet {
         };
         Ok(match op {
             KeyOp::Put(staged) => {
-                let (change, content) = (staged.change(), staged.content()?);
+                let change = staged.change();
+                let content = staged.content()?;
                 ForwardedResponse::Written(self.commit_version(&loc, &change, &content).await?)
             }
             KeyOp::Delete(delete) => ForwardedResponse::Deleted(self.delete(&loc, delete).await?),
@@ -129,8 +131,10 @@ impl ErasureSet {
                 ForwardedResponse::Upload(SetUploads::new(self).create(&placeholder, new).await?)
             }
             KeyOp::PutPart(staged) => {
-                let (change, content) = (staged.change(), staged.content()?);
-                let (upload_loc, number) = (upload()?, staged.part_number()?);
+                let change = staged.change();
+                let content = staged.content()?;
+                let upload_loc = upload()?;
+                let number = staged.part_number()?;
                 let uploads = SetUploads::new(self);
                 let written = uploads.commit_part(&upload_loc, number, &change, &content);
                 ForwardedResponse::Written(written.await?)
@@ -210,9 +214,10 @@ impl Store {
             let _guard =
                 written_bucket(&loc.record_key, &op).map(|bucket| self.start_bucket_write(bucket));
             loop {
-                let response = match set.leaseholder.holds(loc.slot) {
-                    true => Box::pin(self.execute(set.number, &loc.record_key, &op)).await,
-                    false => set.forward(loc.slot, set.encode_request(loc, &op)).await,
+                let response = if set.leaseholder.holds(loc.slot) {
+                    Box::pin(self.execute(set.number, &loc.record_key, &op)).await
+                } else {
+                    set.forward(loc.slot, set.encode_request(loc, &op)).await
                 };
                 if !deadline.wait_for_retry(&response).await {
                     return response;
@@ -294,9 +299,10 @@ impl Store {
         let (bucket, key, location) = located.ok_or(Error::Damaged)?;
         let set = self.sets.get(number).ok_or(UNEXPECTED_MESSAGE)?;
         if op.targets_specific_set() {
-            return match set.leaseholder.holds(location.slot) {
-                true => set.execute(record_key, op).await,
-                false => Err(NOT_LEASEHOLDER),
+            return if set.leaseholder.holds(location.slot) {
+                set.execute(record_key, op).await
+            } else {
+                Err(NOT_LEASEHOLDER)
             };
         }
         let permit = self.acquire_write_permit(bucket, &key, location).await?;

@@ -280,7 +280,7 @@ impl<'a> Healer<'a> {
             }
             let keys = record_keys
                 .iter()
-                .filter_map(|it| locate_record(self.store.deployment, it));
+                .filter_map(|key| locate_record(self.store.deployment, key));
             let keys = keys.map(|(bucket, key, _)| (bucket, key));
             Ok(keys.take(UNHEALED_PAGE_LEN).collect())
         })

@@ -221,9 +221,10 @@ impl<'a> Multipart<'a> {
                 let headers = SetUploads::new(set)
                     .part_headers(upload_loc, None, after, max_parts)
                     .await?;
-                match headers.is_empty() {
-                    true => Err(Error::NoSuchUpload),
-                    false => Ok((Arc::clone(set), headers)),
+                if headers.is_empty() {
+                    Err(Error::NoSuchUpload)
+                } else {
+                    Ok((Arc::clone(set), headers))
                 }
             });
             let (set, headers) = match found.await {
@@ -231,7 +232,8 @@ impl<'a> Multipart<'a> {
                 found => found?,
             };
             let read = |(number, header): (u16, RecordHeader)| {
-                let (set, loc) = (Arc::clone(&set), upload_loc.part(number));
+                let set = Arc::clone(&set);
+                let loc = upload_loc.part(number);
                 async move {
                     let record = match fetch_record(&set, &loc.record_key, loc.slot, &header).await
                     {

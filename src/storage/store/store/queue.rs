@@ -117,15 +117,18 @@ impl<'a> Queue<'a> {
                 return Ok(0);
             }
             let deadline = Instant::now() + PURGE_TIMEOUT;
-            let (mut total, mut purged_slots) = (0, SlotMask::default());
+            let mut total = 0;
+            let mut purged_slots = SlotMask::default();
             loop {
                 let remote = self.broadcast(ForwardedRequest::PurgeQueue(target));
                 let ((entries, slots), remote) =
                     join(self.store.queue.purge(target, false), remote).await;
-                (total, purged_slots) = (total + entries, purged_slots.or(slots));
+                total += entries;
+                purged_slots = purged_slots.or(slots);
                 for response in remote {
                     if let ForwardedResponse::PurgedQueue { entries, slots } = response {
-                        (total, purged_slots) = (total + entries, purged_slots.or(slots));
+                        total += entries;
+                        purged_slots = purged_slots.or(slots);
                     }
                 }
                 if purged_slots.is_all() {
@@ -205,7 +208,7 @@ impl<'a> Queue<'a> {
             .await;
         let responses = responses.into_iter().flatten();
         responses
-            .filter_map(|it| decode_response(it).ok())
+            .filter_map(|response| decode_response(response).ok())
             .collect()
     }
 }

@@ -245,7 +245,8 @@ impl<'a> Relocator<'a> {
     /// Makes the slot's new pool issue higher sequence numbers than `source` has. The lease outlasts
     /// the relocation, and the entries of a deleted key must precede those of its next write.
     fn continue_sequence(self, source: &ErasureSet, lease: Lease) -> Result<(), Error> {
-        let (slot, last) = (lease.fence.slot, source.leaseholder.last_seq(lease)?);
+        let slot = lease.fence.slot;
+        let last = source.leaseholder.last_seq(lease)?;
         let pool = self.store.pools.slot_pool(slot).pool;
         for target in self.store.sets.iter().filter(|set| set.pool == pool) {
             let lease = target.leaseholder.lease(slot)?;
@@ -257,7 +258,8 @@ impl<'a> Relocator<'a> {
     /// Returns the relocation of a record's key, if this process must move it out of `set`.
     fn relocation_for(self, set: &ErasureSet, record_key: &RecordKey) -> Option<KeyRelocation> {
         let (bucket, key, location) = locate_record(self.store.deployment, record_key)?;
-        let (slot, (source, target)) = (location.slot, self.store.candidate_sets(&location).ok()?);
+        let slot = location.slot;
+        let (source, target) = self.store.candidate_sets(&location).ok()?;
         let target =
             target.filter(|_| source.number == set.number && set.leaseholder.holds(slot))?;
         Some(KeyRelocation {
@@ -280,8 +282,10 @@ impl<'a> Relocator<'a> {
         record_key: Arc<RecordKey>,
         replicas: &KeyReplicas,
     ) -> Option<()> {
-        let (source, key) = (&relocation.source, &relocation.key);
-        let (bucket, location) = (relocation.bucket, relocation.location);
+        let source = &relocation.source;
+        let key = &relocation.key;
+        let bucket = relocation.bucket;
+        let location = relocation.location;
         if !replicas.is_consistent() {
             source
                 .heal_queue
@@ -313,7 +317,8 @@ impl<'a> Relocator<'a> {
     /// other drives.
     async fn is_absent_from_source(self, relocation: &KeyRelocation) -> Result<bool, Error> {
         let _lock = self.store.lock_relocation(relocation).await?;
-        let (source, loc) = (&relocation.source, relocation.key_location());
+        let source = &relocation.source;
+        let loc = relocation.key_location();
         let guard = source.leaseholder.lock(&loc.record_key).await?;
         let recovered = recover_key(
             source,
@@ -323,7 +328,8 @@ impl<'a> Relocator<'a> {
             VersionSelector::Latest,
         )
         .await?;
-        let (bucket, key) = (relocation.bucket, &relocation.key);
+        let bucket = relocation.bucket;
+        let key = &relocation.key;
         Ok(recovered.history.current().is_none()
             && newest_upload(source, bucket, key, loc.slot)
                 .await?

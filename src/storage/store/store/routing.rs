@@ -184,11 +184,9 @@ impl Store {
         &self,
         relocation: &KeyRelocation,
     ) -> Result<(KeyGuard, Vec<LeasePin>), Error> {
-        let (source, target, slot) = (
-            &relocation.source,
-            &relocation.target,
-            relocation.location.slot,
-        );
+        let source = &relocation.source;
+        let target = &relocation.target;
+        let slot = relocation.location.slot;
         let guard = self
             .relocation_locks
             .lock(&relocation.key_location().record_key, LockPriority::Client)
@@ -198,9 +196,10 @@ impl Store {
             pool: target.pool,
             relocating_from: Some(source.pool),
         };
-        match self.pools.slot_pool(slot) == owner {
-            true => Ok((guard, pins)),
-            false => Err(NOT_LEASEHOLDER),
+        if self.pools.slot_pool(slot) == owner {
+            Ok((guard, pins))
+        } else {
+            Err(NOT_LEASEHOLDER)
         }
     }
 
@@ -245,7 +244,8 @@ impl Store {
         for _ in 0..MAX_ATTEMPTS {
             let map = self.pools.snapshot();
             let (source, target) = self.candidate_sets(location)?;
-            let (mut fences, mut absent) = (Vec::new(), POOL_MAP_UNSTABLE);
+            let mut fences = Vec::new();
+            let mut absent = POOL_MAP_UNSTABLE;
             for set in std::iter::once(source).chain(target) {
                 let fence = set.leaseholder.latest_fence(location.slot);
                 absent = match lookup(set).await {

@@ -14,8 +14,10 @@ use crate::response::format_time;
 const NAME_CLAIMS: [&str; 3] = ["jwt:preferred_username", "jwt:email", "jwt:name"];
 
 pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> {
-    let (simulator, identities) = (simulate_caller(ctx), &ctx.state.identities);
-    let (name, session) = (ctx.parent_user(), ctx.requester.identity().session());
+    let simulator = simulate_caller(ctx);
+    let identities = &ctx.state.identities;
+    let name = ctx.parent_user();
+    let session = ctx.requester.identity().session();
     let user = identities.users.get(name);
     let login = user.and_then(|user| user.login.as_ref());
     let claimed = NAME_CLAIMS
@@ -43,7 +45,7 @@ pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> 
     }
     let (locations, locations_truncated) = locations::list_for_caller(ctx).await?;
     let policies = simulator.policies().iter();
-    let attached = policies.filter(|it| it.source == PolicySource::Identity);
+    let attached = policies.filter(|policy| policy.source == PolicySource::Identity);
     let guardrails = ctx.requester.guardrails();
     Ok(CallerInfo {
         user: name.to_owned(),
@@ -53,12 +55,12 @@ pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> 
         access_key: ctx.access_key().to_owned(),
         expiration: expires_ms.map(format_time),
         groups: user.iter().flat_map(|user| &user.groups).cloned().collect(),
-        policies: attached.map(|it| it.name.clone()).collect(),
+        policies: attached.map(|policy| policy.name.clone()).collect(),
         actions,
         locations,
         locations_truncated,
         key_lifetime_max_secs: federated_keys::lifetime_max_ms(ctx) / 1000,
-        max_retention: guardrails.max_retention.map(|it| it.to_string()),
+        max_retention: guardrails.max_retention.map(|period| period.to_string()),
         blocks_public_access: guardrails.blocks_public_access,
         state_age_secs: ctx.cluster_state.staleness().as_secs(),
         has_quorum: !ctx.cluster_state.is_stalled(),

@@ -43,18 +43,22 @@ pub(super) async fn explain(ctx: &AdminContext) -> Result<Explanation, S3Error> 
             None => is_complete = false,
         }
     }
-    let reason = match allowed {
-        true if simulator.owner == Some(Owner::Root) && simulator.policies().is_empty() => {
+    let reason = if allowed {
+        if simulator.owner == Some(Owner::Root) && simulator.policies().is_empty() {
             DecisionReason::Root
+        } else {
+            DecisionReason::Allowed
         }
-        true => DecisionReason::Allowed,
-        false if !simulator.is_enabled => DecisionReason::Disabled,
-        false if !is_complete => DecisionReason::PolicyError,
-        false => find_denial_reason(&traces),
+    } else if !simulator.is_enabled {
+        DecisionReason::Disabled
+    } else if !is_complete {
+        DecisionReason::PolicyError
+    } else {
+        find_denial_reason(&traces)
     };
     let describe = |trace| describe_policy(trace, reason, ctx);
     let mut statements: Vec<_> = traces.into_iter().flat_map(describe).collect();
-    statements.sort_by_key(|it| (!it.decisive, it.outcome));
+    statements.sort_by_key(|statement| (!statement.decisive, statement.outcome));
     statements.truncate(STATEMENTS_MAX);
     let mut remaining = FAILED_CONDITIONS_MAX;
     for statement in &mut statements {
@@ -134,8 +138,10 @@ fn trace_policy(
     request: &SimulatedRequest,
     ctx: &AdminContext,
 ) -> Option<Vec<StatementTrace>> {
-    let (parsed, text) = (policy.parsed.as_ref()?, policy.text(&ctx.state)?);
-    let (resource, context) = (&request.resource, &request.context);
+    let parsed = policy.parsed.as_ref()?;
+    let text = policy.text(&ctx.state)?;
+    let resource = &request.resource;
+    let context = &request.context;
     let overruns = context.overruns();
     let trace = |action| {
         parsed
@@ -170,7 +176,7 @@ fn find_denial_reason(traces: &[PolicyTrace<'_>]) -> DecisionReason {
     let has_match = |(_, statements): &PolicyTrace<'_>, effect| {
         statements
             .iter()
-            .any(|it| it.effect == effect && it.mismatch.is_none())
+            .any(|trace| trace.effect == effect && trace.mismatch.is_none())
     };
     let inline = traces
         .iter()
@@ -186,7 +192,8 @@ fn find_denial_reason(traces: &[PolicyTrace<'_>]) -> DecisionReason {
 
 /// Returns whether another route would show this policy to the caller.
 fn may_read(policy: &AppliedPolicy, ctx: &AdminContext) -> bool {
-    let (requester, state) = (&ctx.requester, &ctx.state);
+    let requester = &ctx.requester;
+    let state = &ctx.state;
     match policy.source {
         _ if policy.is_draft => true,
         // `select_user` has authorized access to the service accounts of others.
@@ -262,11 +269,11 @@ fn add_details(
         Some(Mismatch::Resource) => (StatementOutcome::Resource, Vec::new()),
         Some(Mismatch::Conditions(failed)) => (StatementOutcome::Condition, failed),
     };
-    let failed = failed.into_iter().map(|it| FailedCondition {
-        operator: it.operator,
-        key: it.key,
-        expected: it.expected,
-        actual: it.actual,
+    let failed = failed.into_iter().map(|condition| FailedCondition {
+        operator: condition.operator,
+        key: condition.key,
+        expected: condition.expected,
+        actual: condition.actual,
     });
     StatementResult {
         outcome,
@@ -283,7 +290,7 @@ fn add_details(
 
 fn summarize(reason: DecisionReason, action: Action, statements: &[StatementResult]) -> String {
     let action = action.as_str();
-    let decisive = statements.iter().find(|it| it.decisive);
+    let decisive = statements.iter().find(|statement| statement.decisive);
     let decisive = decisive.map_or("a policy".to_owned(), StatementResult::label);
     match reason {
         DecisionReason::Root => "Allowed: no policy applies to root.".to_owned(),

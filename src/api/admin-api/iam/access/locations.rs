@@ -34,7 +34,8 @@ const ACTIONS: [Action; 4] = [
 pub(super) async fn list_for_caller(
     ctx: &AdminContext,
 ) -> Result<(Vec<LocationAccess>, bool), S3Error> {
-    let (mut simulator, mut all) = (simulate_caller(ctx), Vec::new());
+    let mut simulator = simulate_caller(ctx);
+    let mut all = Vec::new();
     let mut anonymous = simulate_other(None, ctx)?;
     let started = Instant::now();
     for (name, _) in &ctx.state.buckets {
@@ -93,7 +94,7 @@ async fn find(
         if policy.source == PolicySource::Bucket {
             // The search for `hidden` has tested no more than these.
             prefixes = prefixes.into_iter().take(CANDIDATES_MAX - 1).collect();
-            prefixes.retain(|prefix| hidden.iter().all(|it| it.prefix != *prefix));
+            prefixes.retain(|prefix| hidden.iter().all(|location| location.prefix != *prefix));
         }
         candidates.extend(prefixes);
     }
@@ -110,8 +111,17 @@ async fn find(
             SimulatedRequest::new(simulator, action, Some(bucket.clone()), key)
                 .is_ok_and(|request| request.is_allowed(simulator))
         });
-        let enclosing = found.iter().rfind(|it| prefix.starts_with(&it.prefix));
-        let inherited = enclosing.map(|it| [it.list, it.read, it.write, it.delete]);
+        let enclosing = found
+            .iter()
+            .rfind(|location| prefix.starts_with(&location.prefix));
+        let inherited = enclosing.map(|location| {
+            [
+                location.list,
+                location.read,
+                location.write,
+                location.delete,
+            ]
+        });
         if allowed.contains(&true) && inherited != Some(allowed) {
             let [list, read, write, delete] = allowed;
             found.push(LocationAccess {

@@ -12,10 +12,8 @@ const SPECIAL: [char; 3] = ['*', '?', '$'];
 
 /// Returns the policy that grants exactly the access of a link.
 pub(super) fn build(target: &LinkTarget) -> Value {
-    let (bucket, key) = (
-        format!("{ARN_PREFIX}{}", target.bucket),
-        escape(&target.key),
-    );
+    let bucket = format!("{ARN_PREFIX}{}", target.bucket);
+    let key = escape(&target.key);
     let (actions, wildcard): (&[&str], _) = match (target.kind, &target.version_id) {
         (LinkKind::Object, None) => (&["s3:GetObject"], ""),
         (LinkKind::Object, Some(_)) => (&["s3:GetObjectVersion"], ""),

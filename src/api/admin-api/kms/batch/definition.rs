@@ -128,7 +128,7 @@ pub(super) fn parse(document: &[u8], now: Timestamp) -> Result<KeyRotateSpec, S3
     let context = non_empty(job.encryption.context);
     if context
         .as_deref()
-        .is_some_and(|it| s3_types::check_context(it).is_err())
+        .is_some_and(|context| s3_types::check_context(context).is_err())
     {
         return Err(invalid_definition(
             "the context must be a base64-encoded JSON object of strings",
@@ -189,10 +189,13 @@ pub(super) fn notify_target(text: &str) -> Option<(Uri, Option<String>)> {
 pub(super) fn redact(text: &str) -> String {
     let mut secrets = Vec::new();
     if let Some(notify) = parse_notify(text) {
-        if notify.token.is_some_and(|it| !it.is_empty()) {
+        if notify.token.is_some_and(|token| !token.is_empty()) {
             secrets.push("token");
         }
-        if notify.endpoint.is_some_and(|it| may_hold_credentials(&it)) {
+        if notify
+            .endpoint
+            .is_some_and(|endpoint| may_hold_credentials(&endpoint))
+        {
             secrets.push("endpoint");
         }
     }

@@ -25,7 +25,8 @@ pub async fn notify_finished_jobs(
     cluster_state: Arc<ClusterState>,
     tls: impl Fn() -> ClientConfig,
 ) {
-    let (mut changes, mut running) = (cluster_state.watch_applied(), BTreeSet::new());
+    let mut changes = cluster_state.watch_applied();
+    let mut running = BTreeSet::new();
     loop {
         for (id, job) in &cluster_state.view().keys.jobs {
             if job.is_running() {

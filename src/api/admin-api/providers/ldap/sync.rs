@@ -44,7 +44,8 @@ impl LdapProvider {
             match self.sync_users(&cluster_state).await {
                 Ok(()) => wait = self.config.sync_interval,
                 Err(error) => {
-                    let (server, grace) = (&self.config.host, self.config.outage_grace);
+                    let server = &self.config.host;
+                    let grace = self.config.outage_grace;
                     tracing::warn!(server, %error, ?grace, "failed to sync LDAP users");
                 }
             }

@@ -129,9 +129,10 @@ impl OidcProvider {
         let response = post_form(&endpoint, authorization, encode_form(&form), &self.tls).await?;
         let status = response.status();
         if !status.is_success() {
-            let kind = match status.is_client_error() {
-                true => io::ErrorKind::PermissionDenied,
-                false => io::ErrorKind::Other,
+            let kind = if status.is_client_error() {
+                io::ErrorKind::PermissionDenied
+            } else {
+                io::ErrorKind::Other
             };
             let secret = self.config.code_flow.client_secret.as_ref();
             let secrets = [
@@ -146,9 +147,10 @@ impl OidcProvider {
         let tokens: OidcTokens = serde_json::from_slice(response.body())
             .map_err(|_| invalid("the token endpoint returned no ID token"))?;
         let token = Token::parse(&tokens.id_token);
-        match token.is_some_and(|token| token.nonce() == Some(&request.nonce)) {
-            true => Ok(tokens),
-            false => Err(invalid("the ID token lacks the nonce of this sign-in")),
+        if token.is_some_and(|token| token.nonce() == Some(&request.nonce)) {
+            Ok(tokens)
+        } else {
+            Err(invalid("the ID token lacks the nonce of this sign-in"))
         }
     }
 

@@ -90,10 +90,12 @@ impl Jwk {
             let bytes = decode_base64(text.as_deref()?)?;
             Some(bytes.into_iter().skip_while(|byte| *byte == 0).collect())
         };
-        let (x, y) = (self.x.as_deref(), self.y.as_deref());
+        let x = self.x.as_deref();
+        let y = self.y.as_deref();
         match (self.kty.as_str(), self.crv.as_deref(), algorithm) {
             ("RSA", _, "RS256" | "RS384" | "RS512" | "PS256" | "PS384" | "PS512") => {
-                let (n, e) = (number(&self.n)?, number(&self.e)?);
+                let n = number(&self.n)?;
+                let e = number(&self.e)?;
                 Some(DecodingKey::from_rsa_raw_components(&n, &e))
             }
             ("EC", Some("P-256"), "ES256")
@@ -142,7 +144,8 @@ impl<'a> Token<'a> {
 
     /// Verifies the signature. RSA keys must have 2,048 to 8,192 bits.
     pub(super) fn is_signed_by(&self, key: &Jwk) -> bool {
-        let (algorithm, signed) = (self.header.alg.as_str(), self.signed.as_bytes());
+        let algorithm = self.header.alg.as_str();
+        let signed = self.signed.as_bytes();
         let verify = |key: DecodingKey| {
             if algorithm == "ES512" {
                 let point = key.try_get_as_bytes().ok()?;
@@ -179,9 +182,10 @@ impl<'a> Token<'a> {
         if claims.iss != issuer || !is_for_client || !is_active || !has_subject {
             return Err(ErrorCode::InvalidIdentityToken);
         }
-        match claims.exp > now {
-            true => Ok(claims),
-            false => Err(ErrorCode::ExpiredTokenException),
+        if claims.exp > now {
+            Ok(claims)
+        } else {
+            Err(ErrorCode::ExpiredTokenException)
         }
     }
 }
@@ -323,7 +327,8 @@ mod tests {
     #[test]
     fn rejects_bad_signature_issuer_audience_or_time() {
         let pair = || EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
-        let (pair, other) = (pair(), pair());
+        let other = pair();
+        let pair = pair();
         let header = json!({"alg": "ES256", "kid": "a"});
         let good =
             json!({"iss": "https://idp", "sub": "ann", "aud": "sarsen", "exp": 1_800_000_001});
@@ -405,7 +410,8 @@ mod tests {
         for (alg, padding) in [("RS256", &RSA_PKCS1_SHA256), ("PS512", &RSA_PSS_SHA512)] {
             let parts = [&json!({ "alg": alg }), &claims].map(Value::to_string);
             let signed = parts.map(|part| text(part.as_bytes())).join(".");
-            let (random, mut signature) = (SystemRandom::new(), [0; 256]);
+            let random = SystemRandom::new();
+            let mut signature = [0; 256];
             pair.sign(padding, &random, signed.as_bytes(), &mut signature)
                 .unwrap();
             let token = format!("{signed}.{}", text(&signature));

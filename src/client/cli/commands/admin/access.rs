@@ -96,7 +96,7 @@ impl WhoamiArgs {
             caller
                 .locations
                 .iter()
-                .map(|it| ("Access:", describe_location(it))),
+                .map(|location| ("Access:", describe_location(location))),
         );
         let mut lines = Vec::from_iter(
             fields
@@ -169,7 +169,10 @@ impl ExplainArgs {
 
 async fn check(session: &Session, path: &RemotePath, actions: &[String]) -> Result<(), Error> {
     let client = session.client(&path.alias)?;
-    let checks = actions.iter().map(|it| build_check(path, it)).collect();
+    let checks = actions
+        .iter()
+        .map(|action| build_check(path, action))
+        .collect();
     let request = AdminRequest::new(&client, Method::POST, "access/check");
     let response: AccessCheckResponse = request
         .json(&AccessCheckRequest { checks })
@@ -224,10 +227,10 @@ fn describe_explanation(explanation: Explanation) -> String {
             statement.effect,
             statement.label()
         ));
-        lines.extend(statement.failed_conditions.iter().map(|it| {
+        lines.extend(statement.failed_conditions.iter().map(|condition| {
             format!(
                 "        {} {} {:?}; the request has {:?}",
-                it.key, it.operator, it.expected, it.actual
+                condition.key, condition.operator, condition.expected, condition.actual
             )
         }));
     }

@@ -231,7 +231,8 @@ async fn print_history(session: &Session, client: &S3Client, count: u32) -> Resu
         .query("count", &count.to_string())
         .read_encrypted_document()
         .await?;
-    let (mut entries, mut lines) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut lines = Vec::new();
     for revision in revisions {
         let date = parse_iso8601(&revision.create_time).unwrap_or_default();
         let line = format!(

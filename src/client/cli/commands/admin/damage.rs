@@ -109,10 +109,12 @@ fn summarize(version: &Option<VersionSummary>) -> String {
     let Some(version) = version else {
         return "none".to_owned();
     };
-    let content = match version.is_delete_marker {
-        true => "delete marker".to_owned(),
-        false => format_size(version.size),
+    let content = if version.is_delete_marker {
+        "delete marker".to_owned()
+    } else {
+        format_size(version.size)
     };
-    let (id, modified) = (&version.version_id, &version.last_modified);
+    let id = &version.version_id;
+    let modified = &version.last_modified;
     format!("version {id} ({content}, {modified})")
 }

@@ -131,14 +131,19 @@ fn format_list(list: &EventList) -> String {
     if list.events.is_empty() {
         return "No undelivered events match.".to_owned();
     }
-    let row = |it: &UndeliveredEvent| {
-        let state = if it.is_dead_letter {
+    let row = |event: &UndeliveredEvent| {
+        let state = if event.is_dead_letter {
             "dead letter"
         } else {
             "waiting"
         };
-        let object = format!("{}/{}", it.bucket, it.key.escape_debug());
-        [it.time.clone(), state.to_owned(), it.name.clone(), object]
+        let object = format!("{}/{}", event.bucket, event.key.escape_debug());
+        [
+            event.time.clone(),
+            state.to_owned(),
+            event.name.clone(),
+            object,
+        ]
     };
     let mut text = format_table(
         ["TIME", "STATE", "EVENT", "OBJECT"],
@@ -151,17 +156,25 @@ fn format_list(list: &EventList) -> String {
 }
 
 fn format_status(status: &EventStatus) -> String {
-    let row = |it: &TargetStatus| {
-        let oldest = format_duration(Duration::from_secs(it.oldest_seconds));
+    let row = |target: &TargetStatus| {
+        let oldest = format_duration(Duration::from_secs(target.oldest_seconds));
         [
-            it.arn.clone(),
-            it.state.clone(),
-            format!("{}{}", it.backlog, if it.is_full { " (full)" } else { "" }),
-            if it.backlog > 0 { oldest } else { "-".into() },
-            it.sent.to_string(),
-            it.dropped.to_string(),
-            it.denied.to_string(),
-            it.dead_letters.to_string(),
+            target.arn.clone(),
+            target.state.clone(),
+            format!(
+                "{}{}",
+                target.backlog,
+                if target.is_full { " (full)" } else { "" }
+            ),
+            if target.backlog > 0 {
+                oldest
+            } else {
+                "-".into()
+            },
+            target.sent.to_string(),
+            target.dropped.to_string(),
+            target.denied.to_string(),
+            target.dead_letters.to_string(),
         ]
     };
     let heading = [
@@ -174,9 +187,10 @@ fn format_status(status: &EventStatus) -> String {
         "DENIED",
         "DEAD LETTERS",
     ];
-    let mut lines = vec![match status.targets.is_empty() {
-        true => "No notification target is configured.".to_owned(),
-        false => format_table(heading, status.targets.iter().map(row).collect()),
+    let mut lines = vec![if status.targets.is_empty() {
+        "No notification target is configured.".to_owned()
+    } else {
+        format_table(heading, status.targets.iter().map(row).collect())
     }];
     for target in &status.targets {
         let errors = target.errors.iter();

@@ -45,13 +45,15 @@ impl FaultMapArgs {
 
 fn describe(map: &FaultMap) -> String {
     let margin = |tolerance: Option<Tolerance>| {
-        tolerance.map_or("fail".to_owned(), |it| format!("tolerate {it}"))
+        tolerance.map_or("fail".to_owned(), |tolerance| {
+            format!("tolerate {tolerance}")
+        })
     };
     let is_simulated = map
         .sets
         .iter()
         .flat_map(|set| &set.drives)
-        .any(|it| it.assumed_failed);
+        .any(|drive| drive.assumed_failed);
     let heading = if is_simulated {
         "With the assumed failures: "
     } else {
@@ -66,7 +68,11 @@ fn describe(map: &FaultMap) -> String {
             margin(map.tolerance.cluster_state)
         ),
     ];
-    lines.extend(map.warnings.iter().map(|it| format!("Warning: {it}")));
+    lines.extend(
+        map.warnings
+            .iter()
+            .map(|warning| format!("Warning: {warning}")),
+    );
     for set in &map.sets {
         lines.push(format!(
             "\nPool {}, set {} ({}+{}): reads {}; writes {}",

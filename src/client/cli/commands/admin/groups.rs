@@ -81,13 +81,14 @@ impl GroupCommand {
                     .read_json()
                     .await?;
                 let groups = groups.unwrap_or_default();
-                match groups.is_empty() {
-                    true => session
+                if groups.is_empty() {
+                    session
                         .output
-                        .print(json!({ "groups": groups }), "There are no groups."),
-                    false => session
+                        .print(json!({ "groups": groups }), "There are no groups.")
+                } else {
+                    session
                         .output
-                        .print(json!({ "groups": groups }), groups.join("\n")),
+                        .print(json!({ "groups": groups }), groups.join("\n"))
                 }
             }
             Self::Enable(group) => set_status(session, &group, "enabled").await,

@@ -82,15 +82,20 @@ impl HealArgs {
             request = request.query("forceStart", "true");
         }
         let token = request.read_document::<HealJob>().await?.0.client_token;
-        let (mut scanned, mut objects, mut failed) = (0_usize, 0_usize, 0_usize);
-        let (mut healed, mut size, started) = (0_usize, 0_u64, Instant::now());
+        let mut scanned = 0_usize;
+        let mut objects = 0_usize;
+        let mut failed = 0_usize;
+        let mut healed = 0_usize;
+        let mut size = 0_u64;
+        let started = Instant::now();
         loop {
             let poll = AdminRequest::new(&client, Method::POST, &path).query("clientToken", &token);
             let (status, _): (HealStatus, _) = poll.json(&options).read_document().await?;
             for item in &status.items {
                 scanned += 1;
                 if item.kind == "object" {
-                    (objects, size) = (objects + 1, size + item.object_size);
+                    objects += 1;
+                    size += item.object_size;
                 }
                 healed += usize::from(healthy_drives(&item.after) > healthy_drives(&item.before));
                 failed += usize::from(!is_healthy(item));
@@ -113,9 +118,10 @@ impl HealArgs {
                         summary.insert_str(0, &describe_offline_drives(&status));
                     }
                     session.output.print(record, summary)?;
-                    return match failed == 0 || self.dry_run {
-                        true => Ok(()),
-                        false => Err(Error::PartialFailure(failed)),
+                    return if failed == 0 || self.dry_run {
+                        Ok(())
+                    } else {
+                        Err(Error::PartialFailure(failed))
                     };
                 }
                 "stopped" => {
@@ -138,9 +144,10 @@ impl HealArgs {
         let mut lines: Vec<String> = offline.map(|node| format!("{node}: offline")).collect();
         let mut healing = 0;
         for drive in status.sets.iter().flat_map(|set| &set.disks) {
-            let state = match drive.healing {
-                true => "healing",
-                false => drive.state.as_str(),
+            let state = if drive.healing {
+                "healing"
+            } else {
+                drive.state.as_str()
             };
             healing += usize::from(state == "healing");
             if state != "ok" || self.verbose || self.all_drives {
@@ -236,7 +243,8 @@ fn is_healthy(item: &HealItem) -> bool {
 }
 
 fn describe(item: &HealItem) -> String {
-    let (before, after) = (healthy_drives(&item.before), healthy_drives(&item.after));
+    let before = healthy_drives(&item.before);
+    let after = healthy_drives(&item.after);
     match (item.detail.as_deref().unwrap_or_default(), before, after) {
         ("", before, after) if before == after => format!("on {after} drives"),
         ("", before, after) => format!("on {after} drives, previously {before}"),

@@ -53,7 +53,8 @@ fn format_info(info: &ServerInfo) -> Vec<String> {
         lines.push(format!("●  {}: {}", node.endpoint, node.state));
         lines.extend(node.report.iter().flat_map(format_report));
         let unhealthy = || node.drives.iter().filter(|drive| drive.state != "ok");
-        let (total, healthy) = (node.drives.len(), node.drives.len() - unhealthy().count());
+        let total = node.drives.len();
+        let healthy = node.drives.len() - unhealthy().count();
         lines.push(format!("   Drives: {healthy}/{total} OK"));
         lines.extend(unhealthy().map(|drive| format!("     {}: {}", drive.endpoint, drive.state)));
         lines.push(String::new());
@@ -62,12 +63,11 @@ fn format_info(info: &ServerInfo) -> Vec<String> {
     lines.extend(format_services(&info.services));
     lines.extend(format_targets(info));
     if let Some(usage) = &info.usage {
-        let (used, buckets) = (format_size(usage.size), info.buckets.count);
+        let used = format_size(usage.size);
+        let buckets = info.buckets.count;
         let objects = info.objects.as_ref().map_or(0, |objects| objects.count);
-        let (buckets, objects) = (
-            format_count(buckets, "bucket"),
-            format_count(objects, "object"),
-        );
+        let buckets = format_count(buckets, "bucket");
+        let objects = format_count(objects, "object");
         lines.push(format!("{used} used, {buckets}, {objects}"));
     }
     lines.extend(info.fault_tolerance.iter().flat_map(format_tolerance));
@@ -78,7 +78,9 @@ fn format_info(info: &ServerInfo) -> Vec<String> {
         info.backend.standard_parity,
     ));
     let available = info.available_version.iter();
-    lines.extend(available.map(|it| format!("Version {it} is available: see `admin update`.")));
+    lines.extend(
+        available.map(|version| format!("Version {version} is available: see `admin update`.")),
+    );
     let warnings = info.warnings.iter();
     lines.extend(warnings.map(|warning| format!("Warning: {warning}")));
     lines

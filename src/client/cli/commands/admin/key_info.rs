@@ -145,10 +145,8 @@ fn format_user_keys(user: &str, keys: &UserKeys) -> String {
     let mut lines = vec![format!("User: {user}")];
     for (keys, is_session) in [(&keys.sts_keys, true), (&keys.service_accounts, false)] {
         for key in keys {
-            let (name, expiration) = (
-                &key.access_key,
-                format_expiration(key.expiration.as_deref()),
-            );
+            let name = &key.access_key;
+            let expiration = format_expiration(key.expiration.as_deref());
             lines.push(format!(
                 "  {name}, expires: {expiration}, sts: {is_session}"
             ));

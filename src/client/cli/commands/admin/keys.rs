@@ -120,9 +120,10 @@ impl RevokeSessionsArgs {
 /// Accepts a secret key that starts with one hyphen. Two hyphens mean that the value was omitted
 /// and the next flag was consumed instead.
 fn parse_secret_key(text: &str) -> Result<String, &'static str> {
-    match text.starts_with("--") {
-        true => Err("the secret key is missing; this value looks like a flag"),
-        false => Ok(text.to_owned()),
+    if text.starts_with("--") {
+        Err("the secret key is missing; this value looks like a flag")
+    } else {
+        Ok(text.to_owned())
     }
 }
 
@@ -192,7 +193,8 @@ impl AccessKeyCommand {
                 create(session, &client, path, user, args).await
             }
             Self::Edit { key, settings } => {
-                let (attributes, secret_key) = (settings.attributes()?, settings.secret_key);
+                let attributes = settings.attributes()?;
+                let secret_key = settings.secret_key;
                 if secret_key.is_none() && attributes == ServiceAccountAttributes::default() {
                     return Err(Error::Usage(
                         "no changes specified: add --secret-key, --policy or another flag"

@@ -82,10 +82,8 @@ impl MasterKeyCommand {
                 (alias, name.as_deref().unwrap_or_default())
             }
         };
-        let (client, output) = (
-            session.client(&session.parse_remote(alias)?.alias)?,
-            session.output,
-        );
+        let client = session.client(&session.parse_remote(alias)?.alias)?;
+        let output = session.output;
         let request = |method, path| AdminRequest::kms(&client, method, path).query("key-id", name);
         match self {
             Self::Create { .. } => {

@@ -72,7 +72,8 @@ async fn rotate(
             .read_document()
             .await?;
     Output::print_warning(&session.program, ROOT_FIRST_WARNING);
-    let (generation, started) = (status.ca.generation, Instant::now());
+    let generation = status.ca.generation;
+    let started = Instant::now();
     let is_complete = |ca: &CaState| ca.generation >= generation && ca.phase == "complete";
     let mut reported = String::new();
     loop {

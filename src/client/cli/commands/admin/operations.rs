@@ -98,7 +98,8 @@ impl ServiceArgs {
         let request_time = started.elapsed();
         let nodes = parse_document::<ServiceResponse>("service", &response)?.results;
         let outcome = if self.dry_run { "online" } else { &action };
-        let (mut failed, mut lines) = (0, Vec::new());
+        let mut failed = 0;
+        let mut lines = Vec::new();
         for node in nodes {
             let reason = node.err.as_deref().filter(|reason| !reason.is_empty());
             failed += usize::from(reason.is_some());
@@ -276,7 +277,11 @@ fn count_failures(kind: ArchiveKind, response: &Value) -> Result<usize, Error> {
         ArchiveKind::Bucket => {
             let report: BucketImportReport = parse_document("import-bucket-metadata", response)?;
             let has_error = |bucket: &&BucketImportResult| {
-                !bucket.error.is_empty() || bucket.settings.values().any(|it| !it.error.is_empty())
+                !bucket.error.is_empty()
+                    || bucket
+                        .settings
+                        .values()
+                        .any(|setting| !setting.error.is_empty())
             };
             report.buckets.values().filter(has_error).count()
         }

@@ -136,16 +136,17 @@ impl LegacyAttachmentArgs {
             .flat_map(|word| word.split(','))
             .map(str::to_owned)
             .collect();
-        match policies.is_empty() {
-            true => Err(Error::Usage(
+        if policies.is_empty() {
+            Err(Error::Usage(
                 "no policy specified: use POLICY user=NAME".to_owned(),
-            )),
-            false => Ok(AttachmentArgs {
+            ))
+        } else {
+            Ok(AttachmentArgs {
                 alias: self.alias,
                 policies,
                 user,
                 group,
-            }),
+            })
         }
     }
 }

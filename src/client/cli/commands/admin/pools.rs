@@ -98,8 +98,10 @@ fn summarize(pool: PoolStatus) -> String {
         (false, true) => "decommissioning",
         (false, false) => "active",
     };
-    let (free, total) = (format_size(info.current_size), format_size(info.total_size));
-    let (id, pattern) = (pool.id, pool.cmdline);
+    let free = format_size(info.current_size);
+    let total = format_size(info.total_size);
+    let id = pool.id;
+    let pattern = pool.cmdline;
     format!("pool {id} ({pattern}): {phase}, {free} of {total} free")
 }
 
@@ -169,7 +171,10 @@ impl RebalanceArgs {
 }
 
 fn format_rebalance(pool: &PoolRebalance) -> String {
-    let (id, status, used) = (pool.id, &pool.status, pool.used * 100.0);
-    let (objects, bytes) = (pool.progress.objects, format_size(pool.progress.bytes));
+    let id = pool.id;
+    let status = &pool.status;
+    let used = pool.used * 100.0;
+    let objects = pool.progress.objects;
+    let bytes = format_size(pool.progress.bytes);
     format!("pool {id}: {status}, {used:.1}% used, moved {objects} objects ({bytes})")
 }

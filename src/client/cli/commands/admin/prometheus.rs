@@ -52,7 +52,8 @@ pub(crate) struct MetricsArgs {
 impl MetricsArgs {
     fn path(&self) -> Result<String, Error> {
         use MetricGroup::{Api, Bucket, Cluster, Node, Replication, Resource};
-        let (version, is_v3) = (&self.api_version, self.api_version == "v3");
+        let version = &self.api_version;
+        let is_v3 = self.api_version == "v3";
         let group = self.metrics.as_ref().map(value_name).unwrap_or_default();
         match (is_v3, self.metrics, &self.bucket) {
             (true, Some(Api | Replication), Some(bucket)) => {

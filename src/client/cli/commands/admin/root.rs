@@ -112,12 +112,13 @@ async fn print_rotation(
     // The rotation has succeeded, so a failure here must not hide the new secret key.
     match list_access_keys(session, name, new).await {
         Ok(keys) => {
-            line = match keys.is_empty() {
-                true => format!("{line} Root has no access keys."),
-                false => format!(
+            line = if keys.is_empty() {
+                format!("{line} Root has no access keys.")
+            } else {
+                format!(
                     "{line} These access keys of root remain; remove any that you do not recognize:\n  {}",
                     keys.join("\n  ")
-                ),
+                )
             };
             record["remainingAccessKeys"] = keys.into();
         }
@@ -165,10 +166,12 @@ async fn send_rotation(
         return Ok(None);
     };
     // If the first response was lost, the retry is rejected even though the rotation succeeded.
-    match credentials_valid(session, name, new).await? {
-        true => Ok(None),
-        false if error.is_retryable() => Err(error.into()),
-        false => Ok(Some(error.into())),
+    if credentials_valid(session, name, new).await? {
+        Ok(None)
+    } else if error.is_retryable() {
+        Err(error.into())
+    } else {
+        Ok(Some(error.into()))
     }
 }
 

@@ -117,7 +117,8 @@ impl TraceFilter {
         };
         let no_http = HttpTrace::default();
         let http = event.http.as_ref().unwrap_or(&no_http);
-        let (request, status) = (&http.request, http.response.statuscode.map(u64::from));
+        let request = &http.request;
+        let status = http.response.statuscode.map(u64::from);
         let is_method = |method: &String| method.eq_ignore_ascii_case(&request.method);
         let has_header = |pattern: &String| {
             request.headers.iter().any(|(name, values)| {
@@ -168,11 +169,12 @@ impl TraceArgs {
             if !self.filter.matches(&event) {
                 continue;
             }
-            match self.verbose {
-                true => session.output.print(json, format_verbose(&event))?,
-                false => session
+            if self.verbose {
+                session.output.print(json, format_verbose(&event))?;
+            } else {
+                session
                     .output
-                    .print(event_record(&event), format_short(&event))?,
+                    .print(event_record(&event), format_short(&event))?;
             }
         }
         Ok(())
@@ -229,7 +231,10 @@ fn status_text(http: &HttpTrace) -> &'static str {
 
 /// Formats an event as one line.
 fn format_short(event: &TraceEntry) -> String {
-    let (time, function, node, path) = (&event.time, &event.funcname, &event.nodename, &event.path);
+    let time = &event.time;
+    let function = &event.funcname;
+    let node = &event.nodename;
+    let path = &event.path;
     let elapsed = Duration::from_nanos(event.dur);
     let Some(http) = &event.http else {
         let elapsed = (!elapsed.is_zero()).then(|| format!("{elapsed:.3?}"));
@@ -364,14 +369,14 @@ mod tests {
         assert!(!filter(
             |filter| filter.request_query = vec!["prefix=*".to_owned()]
         ));
-        assert!(filter(|filter| (
-            filter.filter_request,
-            filter.filter_size
-        ) = (true, Some(2047))));
-        assert!(!filter(|filter| (
-            filter.filter_response,
-            filter.filter_size
-        ) = (true, Some(0))));
+        assert!(filter(|filter| {
+            filter.filter_request = true;
+            filter.filter_size = Some(2047);
+        }));
+        assert!(!filter(|filter| {
+            filter.filter_response = true;
+            filter.filter_size = Some(0);
+        }));
         assert!(filter(
             |filter| filter.path = vec!["x/*".to_owned(), "photos/*".to_owned()]
         ));

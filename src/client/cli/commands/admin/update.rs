@@ -275,7 +275,9 @@ impl<'a> RolloutClient<'a> {
     async fn pause_running_update(&self) -> Result<(), Error> {
         let mut document = self.status().await?;
         let rollout = document.0.rollout.as_ref();
-        let Some(update) = rollout.filter(|it| it.kind == "update" && it.state != "staging") else {
+        let Some(update) =
+            rollout.filter(|rollout| rollout.kind == "update" && rollout.state != "staging")
+        else {
             return Ok(());
         };
         if update.state == "running" {
@@ -307,8 +309,9 @@ impl<'a> RolloutClient<'a> {
         mut document: Document,
         print_json: bool,
     ) -> Result<Document, Error> {
-        let id = document.0.rollout.as_ref().map(|it| it.id);
-        let (mut printed, mut last_response) = (Vec::new(), Instant::now());
+        let id = document.0.rollout.as_ref().map(|rollout| rollout.id);
+        let mut printed = Vec::new();
+        let mut last_response = Instant::now();
         while let Some(rollout) = document.0.rollout.as_ref() {
             if Some(rollout.id) > id {
                 return Err(Error::Usage(format!(
@@ -331,7 +334,7 @@ impl<'a> RolloutClient<'a> {
             }
             for line in lines
                 .iter()
-                .filter(|it| !it.is_empty() && !printed.contains(*it))
+                .filter(|line| !line.is_empty() && !printed.contains(*line))
             {
                 self.print_progress(line)?;
             }
@@ -340,8 +343,9 @@ impl<'a> RolloutClient<'a> {
             let is_overdue = last_response.elapsed() > UNREACHABLE_MAX;
             match timeout(POLL_TIMEOUT, self.status()).await {
                 // A node that is cut off may still report an earlier rollout.
-                Ok(Ok(latest)) if latest.0.rollout.as_ref().map(|it| it.id) >= id => {
-                    (document, last_response) = (latest, Instant::now());
+                Ok(Ok(latest)) if latest.0.rollout.as_ref().map(|rollout| rollout.id) >= id => {
+                    document = latest;
+                    last_response = Instant::now();
                 }
                 Ok(Err(error)) if is_overdue || !error.is_retryable() => return Err(error),
                 _ if is_overdue => {
@@ -412,7 +416,7 @@ fn format_status(status: &UpdateStatus, alias: &str) -> String {
         status
             .available_version
             .iter()
-            .map(|it| format!("Version {it} is available.")),
+            .map(|version| format!("Version {version} is available.")),
     );
     let mut suggest = |purpose: &str, command: &str| {
         lines.push(format!(
@@ -422,7 +426,7 @@ fn format_status(status: &UpdateStatus, alias: &str) -> String {
     if status
         .rollout
         .as_ref()
-        .is_some_and(|it| !it.dry_run && matches!(&*it.state, "paused" | "halted"))
+        .is_some_and(|rollout| !rollout.dry_run && matches!(&*rollout.state, "paused" | "halted"))
     {
         suggest("continue", "resume");
         suggest("give up", "cancel");
@@ -445,7 +449,7 @@ fn format_rollout(rollout: &RolloutStatus) -> String {
     let target = rollout
         .version
         .as_ref()
-        .map(|it| format!(" to {it}"))
+        .map(|version| format!(" to {version}"))
         .unwrap_or_default();
     let dry_run = if rollout.dry_run { " (dry run)" } else { "" };
     let mut line = format!("{kind}{target}{dry_run}: {state}");

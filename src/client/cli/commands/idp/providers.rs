@@ -62,9 +62,10 @@ impl ProviderSettingsArgs {
             mut settings,
         } = self;
         let is_named = settings.first().is_some_and(|first| !first.contains('='));
-        let name = match is_named {
-            true => settings.remove(0),
-            false => "_".to_owned(),
+        let name = if is_named {
+            settings.remove(0)
+        } else {
+            "_".to_owned()
         };
         if settings.is_empty() {
             let reason = "no settings given: add settings such as client_id=sarsen";

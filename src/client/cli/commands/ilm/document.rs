@@ -53,13 +53,13 @@ pub(super) fn rules_to_xml(rules: &[Value]) -> Result<String, Error> {
         let Some(fields) = rule.as_object().filter(|_| has_valid_names(rule)) else {
             return Err(Error::Usage(format!("`{rule}` is not a lifecycle rule")));
         };
-        document.element("Rule", |d| {
+        document.element("Rule", |xml| {
             fields
                 .iter()
-                .for_each(|(name, it)| write_field(d, name, it));
+                .for_each(|(name, value)| write_field(xml, name, value));
             // S3 requires one of the two.
             if is_empty(&rule["Filter"]) && is_empty(&rule["Prefix"]) {
-                d.text("Filter", "");
+                xml.text("Filter", "");
             }
         });
     }
@@ -71,14 +71,16 @@ fn write_field(document: &mut Document, name: &str, value: &Value) {
         // The AWS CLI uses plural names for repeated elements.
         Value::Array(items) => {
             let name = name.strip_suffix('s').unwrap_or(name);
-            items.iter().for_each(|it| write_field(document, name, it));
+            items
+                .iter()
+                .for_each(|item| write_field(document, name, item));
         }
         Value::String(text) if name == "Value" || !text.is_empty() => document.text(name, text),
         _ if is_empty(value) => {}
-        Value::Object(fields) => document.element(name, |d| {
+        Value::Object(fields) => document.element(name, |xml| {
             fields
                 .iter()
-                .for_each(|(name, it)| write_field(d, name, it));
+                .for_each(|(name, value)| write_field(xml, name, value));
         }),
         scalar => document.unescaped_text(name, scalar),
     }

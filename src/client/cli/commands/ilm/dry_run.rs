@@ -24,14 +24,14 @@ fn format_report(report: &DryRunReport) -> String {
     let due: u64 = report.totals.values().map(|total| total.count).sum();
     let mut sections = Vec::new();
     if due > 0 {
-        let examples = report.examples.iter().map(|it| {
-            let version = it.version_id.as_deref().filter(|id| *id != "null");
+        let examples = report.examples.iter().map(|example| {
+            let version = example.version_id.as_deref().filter(|id| *id != "null");
             let version = version.map(|id| format!(" ({id})")).unwrap_or_default();
-            let name = format!("{}{version}", it.key.escape_debug());
+            let name = format!("{}{version}", example.key.escape_debug());
             [
-                it.action.clone(),
-                it.last_modified.clone(),
-                format_size(it.size),
+                example.action.clone(),
+                example.last_modified.clone(),
+                format_size(example.size),
                 name,
             ]
         });

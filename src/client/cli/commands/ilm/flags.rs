@@ -87,7 +87,8 @@ impl RuleFlags {
         ] {
             conditions.extend((!value.is_null()).then(|| (name.to_owned(), value)));
         }
-        (rule["Filter"], rule["Prefix"]) = (to_filter(conditions), Value::Null);
+        rule["Filter"] = to_filter(conditions);
+        rule["Prefix"] = Value::Null;
         self.apply_actions(rule);
         Ok(())
     }
@@ -107,7 +108,8 @@ impl RuleFlags {
             rule["Expiration"][name] = value;
         }
         let all_versions = if_set(self.expire_all_object_versions);
-        let (days, keep) = (self.noncurrent_expire_days, self.noncurrent_expire_newer);
+        let days = self.noncurrent_expire_days;
+        let keep = self.noncurrent_expire_newer;
         let abort_days = json!(self.abort_upload_days);
         let later_days = json!(self.noncurrent_transition_days);
         let later_tier = json!(self.noncurrent_transition_tier);

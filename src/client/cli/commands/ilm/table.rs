@@ -71,7 +71,9 @@ pub(super) fn format_rules(rules: &[Value]) -> String {
 
 fn describe_filter(rule: &Value) -> String {
     let conditions = Value::from(filter_conditions(rule));
-    let prefix = conditions["Prefix"].as_str().map(|it| format!("{it}*"));
+    let prefix = conditions["Prefix"]
+        .as_str()
+        .map(|prefix| format!("{prefix}*"));
     let tags = array_items(&conditions["Tags"])
         .map(|tag| format!("{}={}", str_field(tag, "Key"), str_field(tag, "Value")));
     let bounds = [("ObjectSizeGreaterThan", '>'), ("ObjectSizeLessThan", '<')];
@@ -82,9 +84,10 @@ fn describe_filter(rule: &Value) -> String {
         ))
     });
     let parts: Vec<String> = prefix.into_iter().chain(tags).chain(bounds).collect();
-    match parts.is_empty() {
-        true => "all objects".to_owned(),
-        false => parts.join(", "),
+    if parts.is_empty() {
+        "all objects".to_owned()
+    } else {
+        parts.join(", ")
     }
 }
 

@@ -138,8 +138,9 @@ impl FolderSync<'_> {
             copies.print(record, format!("{done} `{location}`."))
         };
         if let (Location::Remote(remote), false) = (self.target, dry_run) {
-            let report =
-                |it: DeleteOutcome| report(Location::Remote(it.object), it.result.map(drop));
+            let report = |outcome: DeleteOutcome| {
+                report(Location::Remote(outcome.object), outcome.result.map(drop))
+            };
             let mut deleter = BatchDeleter::new(self.session.client(&remote.alias)?, remote);
             for name in names {
                 let outcomes = deleter.add(remote.join(name).key, None).await?;

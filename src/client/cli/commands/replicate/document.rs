@@ -55,7 +55,8 @@ fn parse_rule(rule: &Value) -> Option<ReplicationRule> {
         "Disabled" | "" => Some(false),
         _ => None,
     };
-    let (filter, destination) = (&rule["Filter"], &rule["Destination"]);
+    let filter = &rule["Filter"];
+    let destination = &rule["Destination"];
     let tags = array_items(&filter["And"]["Tag"]).chain([&filter["Tag"]]);
     let tags = tags.map(|tag| {
         (
@@ -69,10 +70,10 @@ fn parse_rule(rule: &Value) -> Option<ReplicationRule> {
         enabled: is_on(rule)?,
         priority: rule
             .get("Priority")
-            .map_or(Some(0), |it| it.as_u64()?.try_into().ok())?,
+            .map_or(Some(0), |priority| priority.as_u64()?.try_into().ok())?,
         prefix: prefixes
             .into_iter()
-            .find(|it| !it.is_empty())
+            .find(|prefix| !prefix.is_empty())
             .unwrap_or_default()
             .to_owned(),
         tags: tags.filter(|(key, _)| !key.is_empty()).collect(),

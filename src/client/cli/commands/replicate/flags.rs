@@ -111,7 +111,7 @@ impl CommonFlags {
             let kinds: Vec<_> = list
                 .split(',')
                 .map(str::trim)
-                .filter(|it| !it.is_empty())
+                .filter(|kind| !kind.is_empty())
                 .collect();
             if let Some(unknown) = kinds.iter().find(|kind| !KINDS.contains(kind)) {
                 let known = KINDS.join(", ");
@@ -180,8 +180,8 @@ fn set_remote(session: &Session, text: &str, target: &mut BucketTarget) -> Resul
         "http" => false,
         _ => return Err(invalid()),
     };
-    (target.endpoint, target.target_bucket) =
-        (host.trim_end_matches('/').to_owned(), bucket.to_owned());
+    target.endpoint = host.trim_end_matches('/').to_owned();
+    target.target_bucket = bucket.to_owned();
     target.credentials = TargetCredentials {
         access_key: alias.access_key,
         secret_key: alias.secret_key,
@@ -192,7 +192,8 @@ fn set_remote(session: &Session, text: &str, target: &mut BucketTarget) -> Resul
 
 impl AddArgs {
     pub(super) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (path, source) = (&self.path, Source::resolve(session, &self.path)?);
+        let path = &self.path;
+        let source = Source::resolve(session, &self.path)?;
         let mut rules = source.fetch_rules().await?;
         let next_priority = rules
             .iter()
@@ -244,7 +245,9 @@ impl AddArgs {
 
 impl UpdateArgs {
     pub(super) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (id, path, source) = (&self.id, &self.path, Source::resolve(session, &self.path)?);
+        let id = &self.id;
+        let path = &self.path;
+        let source = Source::resolve(session, &self.path)?;
         let mut rules = source.fetch_rules().await?;
         let mut rule = rules.remove(find_rule(&rules, id)?);
         if let Some(state) = &self.state {
@@ -294,7 +297,7 @@ impl UpdateArgs {
             .query("update", "true");
         let request = changed
             .iter()
-            .fold(request, |it, name| it.query(name, "true"));
+            .fold(request, |request, name| request.query(name, "true"));
         Ok(request.encrypted_json(&target)?.send().await?)
     }
 }

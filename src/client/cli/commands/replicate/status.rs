@@ -100,12 +100,10 @@ pub(super) async fn show(session: &Session, path: &str, by_node: bool) -> Result
         let rate = node
             .transfer_summary
             .get("Total")
-            .map_or(0.0, |it| it.curr_rate);
-        let (name, queued, rate) = (
-            &node.node_name,
-            node.queue_stats.curr.count,
-            format_rate(rate),
-        );
+            .map_or(0.0, |summary| summary.curr_rate);
+        let name = &node.node_name;
+        let queued = node.queue_stats.curr.count;
+        let rate = format_rate(rate);
         sections.push(format!(
             "{name}\n  Queued:         {queued} changes\n  Transfer Rate:  {rate}"
         ));
@@ -117,7 +115,8 @@ pub(super) async fn show(session: &Session, path: &str, by_node: bool) -> Result
 }
 
 fn format_target(target: &BucketTarget, stats: &TargetStats) -> String {
-    let (sent, failed) = (format_size(stats.completed_replication_size), &stats.failed);
+    let sent = format_size(stats.completed_replication_size);
+    let failed = &stats.failed;
     let limit = match target.bandwidth_limit {
         0 => String::new(),
         limit => format!(" (limit: {}/s)", format_size(limit)),
@@ -128,12 +127,11 @@ fn format_target(target: &BucketTarget, stats: &TargetStats) -> String {
         "offline"
     };
     let downtime = Duration::from_nanos(target.total_downtime).as_secs();
-    let (minute, hour, total) = (
-        failed.last_minute.count,
-        failed.last_hour.count,
-        failed.totals.count,
-    );
-    let (queued, lag) = (stats.pending_replication_count, stats.lag_seconds);
+    let minute = failed.last_minute.count;
+    let hour = failed.last_hour.count;
+    let total = failed.totals.count;
+    let queued = stats.pending_replication_count;
+    let lag = stats.lag_seconds;
     let rows = [
         (
             "Replicated:",
@@ -249,15 +247,16 @@ impl BacklogArgs {
     pub(super) async fn run(self, session: &Session) -> Result<(), Error> {
         let source = Source::resolve(session, &self.path)?;
         let is_full = self.full || self.skipped;
-        let request = match is_full {
-            false => source
-                .admin(Method::GET, "replication/mrf")
-                .query("node", &self.nodes),
-            true => (source.admin(Method::POST, "replication/diff"))
+        let request = if is_full {
+            (source.admin(Method::POST, "replication/diff"))
                 .query("prefix", &source.prefix)
                 .query("arn", self.arn.as_deref().unwrap_or_default())
                 .query("skipped", &self.skipped.to_string())
-                .query("verbose", &self.verbose.to_string()),
+                .query("verbose", &self.verbose.to_string())
+        } else {
+            source
+                .admin(Method::GET, "replication/mrf")
+                .query("node", &self.nodes)
         };
         let mut lines = request.stream_json().await?;
         while let Some(record) = lines.next().await? {
@@ -270,16 +269,24 @@ impl BacklogArgs {
                     )));
                 }
                 let kind = if entry.is_delete_marker { "DEL" } else { "PUT" };
-                let (time, status, id) = (entry.last_modified, entry.r_status, entry.version_id);
-                let reasons = entry.targets.values().filter(|it| !it.reason.is_empty());
-                let reasons = String::from_iter(reasons.map(|it| format!(" ({})", it.reason)));
+                let time = entry.last_modified;
+                let status = entry.r_status;
+                let id = entry.version_id;
+                let reasons = entry
+                    .targets
+                    .values()
+                    .filter(|target| !target.reason.is_empty());
+                let reasons =
+                    String::from_iter(reasons.map(|target| format!(" ({})", target.reason)));
                 format!("{time} {status:<9} {id} {kind} {}{reasons}", entry.object)
             } else {
                 let failure: RecentFailure = parse_document("replication/mrf", &record)?;
                 if !failure.object.starts_with(&source.prefix) {
                     continue;
                 }
-                let (node, id, key) = (failure.node_name, failure.version_id, failure.object);
+                let node = failure.node_name;
+                let id = failure.version_id;
+                let key = failure.object;
                 format!("{node} {id} {key}: {}", failure.reason)
             };
             session.output.print(record, line)?;

@@ -68,13 +68,15 @@ async fn pair_buckets(
     source: &str,
     target: &str,
 ) -> Result<Vec<Comparison>, Error> {
-    let (from, to) = (session.parse_remote(source)?, session.parse_remote(target)?);
+    let from = session.parse_remote(source)?;
+    let to = session.parse_remote(target)?;
     if from.bucket.is_empty() && !to.bucket.is_empty() || !to.key.is_empty() && to.key != from.key {
         return Err(Error::Usage(format!(
             "`{target}` does not correspond to `{source}`: versions keep their keys"
         )));
     }
-    let (source, target) = (connect(session, &from.alias)?, connect(session, &to.alias)?);
+    let source = connect(session, &from.alias)?;
+    let target = connect(session, &to.alias)?;
     let mut names = vec![from.bucket];
     if names[0].is_empty() {
         let buckets = source.list_buckets().await?.into_iter();
@@ -148,15 +150,16 @@ fn has_endpoint(url: &str, endpoint: &str) -> bool {
 /// Returns the path of the only copy that `source` is configured to have.
 async fn find_target(session: &Session, source: &str) -> Result<String, Error> {
     let path = session.parse_remote(source)?;
-    let (client, mut copies) = (session.client(&path.alias)?, Vec::new());
+    let client = session.client(&path.alias)?;
+    let mut copies = Vec::new();
     if !path.bucket.is_empty() {
         let targets = targets_of(&client, &path.bucket).await?.into_iter();
-        copies.extend(targets.map(|it| (it.endpoint, it.target_bucket)));
+        copies.extend(targets.map(|target| (target.endpoint, target.target_bucket)));
     }
     let site = Site::fetch(client).await.ok();
     let standby = site
         .as_ref()
-        .and_then(|it| it.standby_url()?.split_once("://"));
+        .and_then(|site| site.standby_url()?.split_once("://"));
     copies.extend(standby.map(|(_, endpoint)| (endpoint.to_owned(), path.bucket)));
     let [(endpoint, bucket)] = &copies[..] else {
         return Err(Error::Usage(format!(
@@ -201,7 +204,10 @@ impl VerifyArgs {
                 .into_iter()
                 .map(|(name, _)| name);
             extra.extend(buckets.filter(|name| {
-                name != STATE_BUCKET && comparisons.iter().all(|it| it.source.name != *name)
+                name != STATE_BUCKET
+                    && comparisons
+                        .iter()
+                        .all(|comparison| comparison.source.name != *name)
             }));
         }
         let progress = run_all(session, comparisons, &extra).await?;
@@ -235,7 +241,7 @@ impl VerifyArgs {
         source: &SiteBucket,
         target: &SiteBucket,
     ) -> Result<Option<String>, Error> {
-        let site = |it: &SiteBucket| Site::fetch(Arc::clone(&it.client));
+        let site = |bucket: &SiteBucket| Site::fetch(Arc::clone(&bucket.client));
         if let (Ok(primary), Ok(standby)) = tokio::join!(site(source), site(target))
             && standby.follows(&primary)
             && source.name == target.name
@@ -247,8 +253,9 @@ impl VerifyArgs {
             .await
             .unwrap_or_default()
             .into_iter();
-        let known = targets.find(|it| {
-            it.target_bucket == target.name && has_endpoint(&target.client.url(), &it.endpoint)
+        let known = targets.find(|remote| {
+            remote.target_bucket == target.name
+                && has_endpoint(&target.client.url(), &remote.endpoint)
         });
         // A target without an enabled rule is not kept current, so its rules excuse nothing.
         let rules = Source::resolve(
@@ -258,13 +265,13 @@ impl VerifyArgs {
         .fetch_rules()
         .await
         .unwrap_or_default();
-        let known = known.filter(|it| {
+        let known = known.filter(|remote| {
             rules
                 .iter()
-                .any(|rule| rule.enabled && rule.target == it.arn)
+                .any(|rule| rule.enabled && rule.target == remote.arn)
         });
         let obstacle = match &known {
-            Some(it) if it.plain_s3 => {
+            Some(remote) if remote.plain_s3 => {
                 "assigns its own version IDs. Use `diff` and `replicate resync`"
             }
             None if self.repair => {
@@ -276,7 +283,7 @@ impl VerifyArgs {
             {
                 "has remote targets itself, so --remove could delete what it has yet to send"
             }
-            _ => return Ok(known.map(|it| it.arn)),
+            _ => return Ok(known.map(|remote| remote.arn)),
         };
         Err(Error::Usage(format!(
             "`{}/{}` {obstacle}",
@@ -300,12 +307,13 @@ impl RestoreArgs {
         }
         let progress = run_all(session, comparisons, &[]).await?;
         let problems = progress.differences + progress.failures;
-        let text = match self.dry_run {
-            true => "Nothing was changed.".to_owned(),
-            false => format!(
+        let text = if self.dry_run {
+            "Nothing was changed.".to_owned()
+        } else {
+            format!(
                 "Restored {} versions. Not restored: {problems}.",
                 progress.versions_copied
-            ),
+            )
         };
         print_summary(
             session.output,

@@ -95,10 +95,12 @@ impl CreateArgs {
     async fn run(self, session: &Session) -> Result<(), Error> {
         let path = session.parse_remote(&self.path)?;
         let client = session.client(&path.alias)?;
-        let kind = match path.key.is_empty() || path.key.ends_with('/') {
-            _ if self.upload => LinkKind::Upload,
-            true => LinkKind::Folder,
-            false => LinkKind::Object,
+        let kind = if self.upload {
+            LinkKind::Upload
+        } else if path.key.is_empty() || path.key.ends_with('/') {
+            LinkKind::Folder
+        } else {
+            LinkKind::Object
         };
         let body = CreateLinkRequest {
             target: LinkTarget {
@@ -123,7 +125,8 @@ impl CreateArgs {
 }
 
 fn describe(link: &LinkInfo) -> String {
-    let (target, expiry) = (&link.resource.target, &link.resource.expiration);
+    let target = &link.resource.target;
+    let expiry = &link.resource.expiration;
     let kind = match target.kind {
         LinkKind::Object => "object",
         LinkKind::Folder => "folder",

@@ -100,7 +100,8 @@ async fn measure<T: DeserializeOwned + Default>(
     let request = query
         .iter()
         .fold(request, |request, (name, value)| request.query(name, value));
-    let (mut stream, mut results) = (request.stream_json().await?, Vec::new());
+    let mut stream = request.stream_json().await?;
+    let mut results = Vec::new();
     while let Some(result) = stream.next().await? {
         // An error from a single node is not fatal; it is printed with the other results.
         let SpeedTestError { error, endpoint } = parse_document("speedtest", &result)?;
@@ -109,9 +110,10 @@ async fn measure<T: DeserializeOwned + Default>(
         }
         results.push((parse_document("speedtest", &result)?, result));
     }
-    match results.is_empty() {
-        true => Err(Error::InvalidResponse("speedtest".to_owned())),
-        false => Ok(results),
+    if results.is_empty() {
+        Err(Error::InvalidResponse("speedtest".to_owned()))
+    } else {
+        Ok(results)
     }
 }
 
@@ -176,7 +178,8 @@ fn format_objects(result: &ObjectSpeed) -> String {
         format_size(result.size),
         result.concurrent,
     );
-    let (put, get) = (line("PUT", &result.put), line("GET", &result.get));
+    let put = line("PUT", &result.put);
+    let get = line("GET", &result.get);
     [put, get, parameters].join("\n")
 }
 
@@ -187,7 +190,8 @@ fn format_drives(result: &NodeDriveSpeed) -> String {
         return format!("{node}: {}", result.error.as_deref().unwrap_or_default());
     };
     let drive = |drive: &DriveSpeed| {
-        let (path, error) = (&drive.path, drive.error.as_deref().unwrap_or_default());
+        let path = &drive.path;
+        let error = drive.error.as_deref().unwrap_or_default();
         match [drive.write_throughput, drive.read_throughput].map(|rate| rate.map(format_size)) {
             [Some(write), Some(read)] => format!("{node}{path}  write {write}/s  read {read}/s"),
             _ => format!("{node}{path}: {error}"),

@@ -70,7 +70,8 @@ async fn network(alias: &str, count: Option<u32>, session: &Session) -> Result<(
         .query("interval", "1s")
         .query("n", &samples.to_string())
         .query("by-host", "true");
-    let (mut samples, mut before) = (request.stream_json().await?, Traffic::new());
+    let mut samples = request.stream_json().await?;
+    let mut before = Traffic::new();
     while let Some(sample) = samples.next().await? {
         let now = parse_traffic(&sample);
         if !before.is_empty() {
@@ -99,10 +100,8 @@ fn format_rates(before: &Traffic, now: &Traffic) -> Vec<String> {
     let line = |(node, [received, sent]): (&String, &[u64; 2])| {
         // A new node has no baseline until the next sample.
         let [received_before, sent_before] = before.get(node)?;
-        let (received, sent) = (
-            received.saturating_sub(*received_before),
-            sent.saturating_sub(*sent_before),
-        );
+        let received = received.saturating_sub(*received_before);
+        let sent = sent.saturating_sub(*sent_before);
         Some(format!(
             "{node}  ↓ {}/s  ↑ {}/s",
             format_size(received),

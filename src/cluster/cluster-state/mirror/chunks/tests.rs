@@ -27,7 +27,8 @@ impl Drive for LimitedDrive {
     fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()> {
         let values = writes.iter().flat_map(|write| &write.value);
         let len: usize = values.map(Bytes::len).sum();
-        let (ordering, spend) = (Ordering::SeqCst, |left: usize| left.checked_sub(1));
+        let ordering = Ordering::SeqCst;
+        let spend = |left: usize| left.checked_sub(1);
         if len > WRITE_LEN_MAX
             || self
                 .writes_left
@@ -95,7 +96,8 @@ impl Node {
 
     fn drives(&self) -> Vec<Arc<dyn Drive>> {
         let limit = |memory_drive: &MemoryDrive| {
-            let (memory_drive, writes_left) = (memory_drive.clone(), Arc::clone(&self.writes_left));
+            let memory_drive = memory_drive.clone();
+            let writes_left = Arc::clone(&self.writes_left);
             Arc::new(LimitedDrive {
                 memory_drive,
                 writes_left,
@@ -106,9 +108,10 @@ impl Node {
 
     fn set_offline(&self, drive_indexes: &[usize]) {
         for (drive_index, memory_drive) in self.memory_drives.iter().enumerate() {
-            match drive_indexes.contains(&drive_index) {
-                true => memory_drive.inject_fault(Fault::Offline),
-                false => memory_drive.clear_fault(Fault::Offline),
+            if drive_indexes.contains(&drive_index) {
+                memory_drive.inject_fault(Fault::Offline);
+            } else {
+                memory_drive.clear_fault(Fault::Offline);
             }
         }
     }
@@ -148,7 +151,8 @@ async fn store(mirror: &Mutex<Mirror>, content: Bytes) -> Result<(), Error> {
 /// Writes more records than fit in one write.
 async fn write_backlog(mirror: &Mutex<Mirror>, byte: u8) {
     for index in 0..3 {
-        let (name, content) = (format!("log/{index}"), Some(vec![byte; CHUNK_LEN / 2]));
+        let name = format!("log/{index}");
+        let content = Some(vec![byte; CHUNK_LEN / 2]);
         let changes = [RecordChange { name, content }];
         mirror.lock().await.write(&changes).await.unwrap();
     }
@@ -290,7 +294,7 @@ async fn a_full_pool_is_excluded_until_it_has_space() {
         let full = || {
             node.memory_drives
                 .iter()
-                .filter(|it| it.identity().pool == 0)
+                .filter(|drive| drive.identity().pool == 0)
         };
         full().for_each(|memory_drive| memory_drive.inject_fault(Fault::Full));
         store(&mirror, snapshot(1)).await.unwrap();
@@ -322,7 +326,7 @@ async fn records_that_only_a_full_pool_holds_survive_its_exclusion() {
     node.memory_drives[2].wipe();
     node.memory_drives[..2]
         .iter()
-        .for_each(|it| it.inject_fault(Fault::Full));
+        .for_each(|drive| drive.inject_fault(Fault::Full));
     store(&mirror, snapshot(1)).await.unwrap();
     assert!(node.try_restart().await.unwrap().1.contains_key("log/0"));
 }
@@ -343,7 +347,8 @@ async fn no_pool_is_excluded_if_all_are_full() {
 async fn only_a_cluster_node_discards_its_copy_when_a_chunk_is_lost() {
     let node = Node::new(&[0]);
     store(&node.restart().await, snapshot(1)).await.unwrap();
-    let (key, value) = (node.chunk_keys(0).await.remove(0), None);
+    let key = node.chunk_keys(0).await.remove(0);
+    let value = None;
     let removal = vec![MetaWrite { key, value }];
     node.memory_drives[0].meta_write(removal).await.unwrap();
     let added = BTreeSet::new();

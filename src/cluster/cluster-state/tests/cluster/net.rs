@@ -86,7 +86,8 @@ impl Net {
         let proposes = matches!(request, Request::Propose(propose) if !propose.proxy)
             && *self.lossy_node.lock() == to;
         let decrement = |left: u32| left.checked_sub(1);
-        let (set, fetch) = (Ordering::SeqCst, Ordering::SeqCst);
+        let set = Ordering::SeqCst;
+        let fetch = Ordering::SeqCst;
         proposes
             && self
                 .responses_to_drop
@@ -102,7 +103,8 @@ struct TestTransport {
 
 impl RaftTransport for TestTransport {
     fn call(&self, to: u64, request: Request, time_limit: Duration) -> TransportFuture {
-        let (net, node) = (Arc::clone(&self.net), self.node);
+        let net = Arc::clone(&self.net);
+        let node = self.node;
         let lost = || RaftTransportError::NoResponse("lost".to_owned());
         let response = async move {
             if !net.is_connected(node, to) || net.drops_request(&request) {
@@ -204,7 +206,8 @@ impl Cluster {
     }
 
     pub(crate) async fn start_all(self) -> Self {
-        let (nodes, cluster) = (self.drives.len() as u64, self);
+        let nodes = self.drives.len() as u64;
+        let cluster = self;
         join_all((1..=nodes).map(|node| cluster.start(node))).await;
         let ready = (1..=nodes).map(|node| {
             let handle = cluster.node(node);

@@ -45,7 +45,8 @@ fn is_large(stats: SnapshotStats) -> bool {
 async fn changes_commit_while_snapshots_fail_and_the_snapshot_is_retried() {
     let cluster = Cluster::new(1);
     cluster.start_single_node(1).await;
-    let (handle, drives) = (cluster.node(1), cluster.memory_drives(1));
+    let handle = cluster.node(1);
+    let drives = cluster.memory_drives(1);
     handle.wait_ready(TIMEOUT).await.unwrap();
     drives
         .iter()
@@ -71,7 +72,8 @@ async fn changes_commit_while_snapshots_fail_and_the_snapshot_is_retried() {
 async fn tenants_cannot_grow_the_log_without_bound_while_snapshots_fail() {
     let cluster = Cluster::new(1);
     cluster.start_single_node(1).await;
-    let (handle, drives) = (cluster.node(1), cluster.memory_drives(1));
+    let handle = cluster.node(1);
+    let drives = cluster.memory_drives(1);
     handle.wait_ready(TIMEOUT).await.unwrap();
     drives
         .iter()
@@ -83,7 +85,8 @@ async fn tenants_cannot_grow_the_log_without_bound_while_snapshots_fail() {
         !matches!(result.await, Err(ProposeError::Unavailable(_)))
     };
     // There is no such bucket, but refused commands are logged too.
-    let (name, id) = ("x".repeat(1 << 17), handle.view().buckets["large-0"].id());
+    let name = "x".repeat(1 << 17);
+    let id = handle.view().buckets["large-0"].id();
     for policy in [Some(String::new()), None] {
         let name = name.clone();
         let command = Command::SetBucketPolicy { name, policy }.for_bucket("large-0", id);

@@ -36,7 +36,9 @@ fn cpu_time_ns() -> u64 {
 /// Returns the CPU time in ms per GiB, and the throughput in MiB/s.
 async fn measure(transport: &dyn Transport, direction: Direction, seconds: f64) -> (f64, f64) {
     transport.transfer(direction).await;
-    let (before, started, mut bytes) = (cpu_time_ns(), Instant::now(), 0);
+    let before = cpu_time_ns();
+    let started = Instant::now();
+    let mut bytes = 0;
     while started.elapsed() < Duration::from_secs_f64(seconds) {
         bytes += transport.transfer(direction).await;
     }

@@ -193,7 +193,8 @@ impl tonic::server::StreamingService<Message> for BenchService {
     >;
 
     fn call(&mut self, request: tonic::Request<Streaming<Message>>) -> Self::Future {
-        let (message, count) = (self.0.clone(), self.1);
+        let message = self.0.clone();
+        let count = self.1;
         Box::pin(async move {
             let received = request
                 .into_inner()

@@ -189,22 +189,24 @@ impl Rng {
         put(
             "Action",
             self.below(8) == 0,
-            match for_bucket {
-                true => json!(self.choose_many(&ACTION_PATTERNS[..4])),
-                false => json!(self.choose_many(&ACTION_PATTERNS)),
+            if for_bucket {
+                json!(self.choose_many(&ACTION_PATTERNS[..4]))
+            } else {
+                json!(self.choose_many(&ACTION_PATTERNS))
             },
         );
         put(
             "Resource",
             self.below(8) == 0,
-            match for_bucket {
-                true => json!(
+            if for_bucket {
+                json!(
                     [
                         ["arn:aws:s3:::abc", "arn:aws:s3:::abc/*"],
                         [self.choose(&RESOURCE_PATTERNS[2..8]), "arn:aws:s3:::ab*"]
                     ][self.below(2)]
-                ),
-                false => json!(self.choose_many(&RESOURCE_PATTERNS)),
+                )
+            } else {
+                json!(self.choose_many(&RESOURCE_PATTERNS))
             },
         );
         if for_bucket {

@@ -50,8 +50,9 @@ pub(super) fn is_authorized(documents: &PolicyDocuments, request: &TestRequest) 
             ..*request
         };
         let policies = policies.iter();
-        let decisions =
-            Vec::from_iter(policies.map(|it| evaluate(it, PolicyKind::Identity, false, &request)));
+        let decisions = Vec::from_iter(
+            policies.map(|policy| evaluate(policy, PolicyKind::Identity, false, &request)),
+        );
         is_privileged
             && (!decisions.contains(&Decision::Allow) || decisions.contains(&Decision::Deny))
     };
@@ -103,12 +104,12 @@ fn evaluate(policy: &Value, kind: PolicyKind, needs_name: bool, request: &TestRe
     let mut decision = Decision::NoMatch;
     for statement in list(&policy["Statement"]) {
         let applies = (!for_bucket
-            || element_matches(statement, "Principal", |one| {
-                principal_matches(one, request)
+            || element_matches(statement, "Principal", |principal| {
+                principal_matches(principal, request)
             }))
-            && element_matches(statement, "Action", |one| {
+            && element_matches(statement, "Action", |pattern| {
                 glob_matches(
-                    &tokenize(&one.to_lowercase(), &request.values),
+                    &tokenize(&pattern.to_lowercase(), &request.values),
                     &request.action.to_lowercase(),
                 )
             })
@@ -311,10 +312,8 @@ fn compare(operator: &str, expected: &str, value: &str, request: &TestRequest) -
         "IpAddress" => network_contains(expected, value),
         // Generated ARNs have no variables with colons, and no wildcard that spans components.
         "ArnEquals" | "ArnLike" => {
-            let (expected, value): (Vec<_>, Vec<_>) = (
-                expected.splitn(6, ':').collect(),
-                value.splitn(6, ':').collect(),
-            );
+            let expected: Vec<_> = expected.splitn(6, ':').collect();
+            let value: Vec<_> = value.splitn(6, ':').collect();
             let mut parts = expected.iter().zip(&value);
             expected.len() == value.len()
                 && parts.all(|(expected, part)| {

@@ -42,7 +42,7 @@ pub(super) fn run(process: &Process, trial: &Trial) -> io::Result<ExitCode> {
         ..ChildState::default()
     };
     let runtime = Builder::new_current_thread().enable_all().build();
-    let exit = runtime.and_then(|it| it.block_on(run_child(process, trial, &mut state)));
+    let exit = runtime.and_then(|runtime| runtime.block_on(run_child(process, trial, &mut state)));
     let reason = match (state.failure, state.restart, exit) {
         (_, _, exit) if state.is_stopping => return exit.map(exit_code),
         (Some(reason), ..) => reason,
@@ -66,12 +66,10 @@ async fn run_child(
     trial: &Trial,
     state: &mut ChildState,
 ) -> io::Result<ExitStatus> {
-    let (mut terminate, mut interrupt) = (
-        signal(SignalKind::terminate())?,
-        signal(SignalKind::interrupt())?,
-    );
-    let (mut hangup, mut child_exit) =
-        (signal(SignalKind::hangup())?, signal(SignalKind::child())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    let mut child_exit = signal(SignalKind::child())?;
     let (messages, child_socket) = UnixDatagram::pair()?;
     messages.set_nonblocking(true)?;
     let mut command = process.successor(&trial.binary, Role::Supervised)?;

@@ -38,9 +38,10 @@ pub(super) fn kill_with_parent(command: &mut Command) {
     let parent = getpid();
     let request_signal = move || {
         set_parent_process_death_signal(Some(Signal::KILL))?;
-        match getppid() == Some(parent) {
-            true => Ok(()),
-            false => Err(Errno::SRCH.into()),
+        if getppid() == Some(parent) {
+            Ok(())
+        } else {
+            Err(Errno::SRCH.into())
         }
     };
     // SAFETY: The closure only makes system calls. It neither allocates nor takes a lock.

@@ -36,7 +36,8 @@ struct Response {
 impl Challenges {
     pub(super) fn add(&self, challenge: &ChallengeHandle<'_>) -> Result<(), Error> {
         let domain = challenge.identifier().to_string();
-        let (proof, key) = (challenge.key_authorization(), KeyPair::generate()?);
+        let proof = challenge.key_authorization();
+        let key = KeyPair::generate()?;
         let mut params = CertificateParams::new([domain.clone()])?;
         let extension = CustomExtension::new_acme_identifier(proof.digest().as_ref());
         params.custom_extensions.push(extension);
@@ -75,7 +76,8 @@ impl AlpnHandler for Challenges {
     }
 
     fn plain_http_response(&self, path: &str) -> Option<String> {
-        let (token, pending) = (path.strip_prefix(PATH)?, self.0.lock());
+        let token = path.strip_prefix(PATH)?;
+        let pending = self.0.lock();
         let response = pending.iter().find(|response| response.token == token)?;
         Some(response.key_authorization.clone())
     }
@@ -83,7 +85,8 @@ impl AlpnHandler for Challenges {
 
 impl ResolvesServerCert for Challenges {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let (domain, pending) = (hello.server_name()?, self.0.lock());
+        let domain = hello.server_name()?;
+        let pending = self.0.lock();
         let response = pending.iter().find(|response| response.domain == domain)?;
         Some(Arc::clone(&response.certificate))
     }

@@ -127,7 +127,8 @@ impl HttpClient for HttpsClient {
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> BoxFuture<'static, Result<BytesResponse, instant_acme::Error>> {
-        let (client, url) = (self.0.clone(), request.uri().clone());
+        let client = self.0.clone();
+        let url = request.uri().clone();
         Box::pin(async move {
             let (parts, body) = request.into_parts();
             let Ok(body) = body.collect().await;

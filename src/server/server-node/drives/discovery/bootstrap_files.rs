@@ -33,10 +33,13 @@ pub fn maintain_bootstrap_files(
     mut used: watch::Receiver<UsedMasterKeys>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut changes, mut retry) = (cluster_state.watch_applied(), interval(RETRY_INTERVAL));
-        let (mut last, mut is_done) = (None, true);
+        let mut changes = cluster_state.watch_applied();
+        let mut retry = interval(RETRY_INTERVAL);
+        let mut last = None;
+        let mut is_done = true;
         loop {
-            let (state, in_use) = (cluster_state.view(), used.borrow_and_update().clone());
+            let state = cluster_state.view();
+            let in_use = used.borrow_and_update().clone();
             let holders = share_holders(&topology, &state);
             let identities: Vec<_> = holders.iter().map(|handle| handle.identity()).collect();
             let open: Vec<_> = topology
@@ -53,7 +56,8 @@ pub fn maintain_bootstrap_files(
                     let shares = matches!(task_topology.secret_location, SecretLocation::Shares);
                     (!shares || task_topology.distribute_shares(&holders)) && is_persisted
                 });
-                (is_done, last) = (done.await.unwrap_or(false), current);
+                is_done = done.await.unwrap_or(false);
+                last = current;
                 is_done &= reinstate_key_versions(&topology, &cluster_state).await;
             }
             let changed = tokio::select! {
@@ -108,7 +112,8 @@ pub fn flush_bootstrap_files<'a>(
     used: UsedMasterKeys,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        let (topology, state) = (Arc::clone(topology), cluster_state.view());
+        let topology = Arc::clone(topology);
+        let state = cluster_state.view();
         let persisted = spawn_blocking(move || topology.persist_required_keys(&state.keys, &used));
         // Failures are already logged.
         let _ = timeout(FINAL_FLUSH_TIMEOUT, persisted).await;
@@ -121,7 +126,9 @@ pub(super) fn map_drives<T: Send + 'static>(
     op: impl Fn(&Path, &DriveFormat) -> T + Clone + Send + 'static,
 ) -> Vec<T> {
     let work = |(path, drive): &(&Path, &DriveFormat)| {
-        let (path, drive, op) = (path.to_path_buf(), DriveFormat::clone(drive), op.clone());
+        let path = path.to_path_buf();
+        let drive = DriveFormat::clone(drive);
+        let op = op.clone();
         move || op(&path, &drive)
     };
     let results = run_parallel(drives.iter().map(work).collect(), OPEN_TIMEOUT);
@@ -130,9 +137,10 @@ pub(super) fn map_drives<T: Send + 'static>(
 
 /// Writes a bootstrap file, or removes it if `bytes` is empty. Returns whether that succeeded.
 pub(super) fn write(file: BootstrapFile, path: &Path, bytes: &[u8]) -> bool {
-    let written = match bytes.is_empty() {
-        true => file.remove(path),
-        false => file.write(path, bytes),
+    let written = if bytes.is_empty() {
+        file.remove(path)
+    } else {
+        file.write(path, bytes)
     };
     if let Err(error) = &written {
         tracing::warn!(path = %path.display(), ?file, %error, "failed to write a bootstrap file");
@@ -151,10 +159,8 @@ impl Topology {
         W: FnOnce(&Path) -> bool + Send + 'static,
     {
         let work = |handle: &Arc<DriveHandle>| {
-            let (path, work) = (
-                handle.local().map(|_| handle.path().to_owned()),
-                work_for(handle),
-            );
+            let path = handle.local().map(|_| handle.path().to_owned());
+            let work = work_for(handle);
             move || path.map(|path| work(&path))
         };
         let done = run_parallel(self.local_handles().map(work).collect(), OPEN_TIMEOUT);

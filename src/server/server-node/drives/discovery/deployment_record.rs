@@ -83,15 +83,14 @@ pub fn record_pools(
     cluster_state: Arc<ClusterState>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (mut changes, mut recorded) = (cluster_state.watch_applied(), BTreeMap::new());
+        let mut changes = cluster_state.watch_applied();
+        let mut recorded = BTreeMap::new();
         changes.mark_changed();
         while let Some(directory) = &topology.record_dir
             && changes.changed().await.is_ok()
         {
-            let (path, pools) = (
-                directory.join(FILE_NAME),
-                pools_in_use(&topology, &cluster_state.view()),
-            );
+            let path = directory.join(FILE_NAME);
+            let pools = pools_in_use(&topology, &cluster_state.view());
             if pools != recorded {
                 recorded.clone_from(&pools);
                 let update = move || {
@@ -113,7 +112,8 @@ pub fn record_pools(
 fn pools_in_use(topology: &Topology, state: &State) -> BTreeMap<u16, RecordedPool> {
     let mut pools = BTreeMap::new();
     for set in &topology.sets {
-        let (pool, pattern) = (set.id.0, set.pattern.clone());
+        let pool = set.id.0;
+        let pattern = set.pattern.clone();
         if state.has_pool(pool) && !state.pools.is_decommissioned(pool) {
             pools
                 .entry(pool)
@@ -225,7 +225,7 @@ impl DeploymentRecord {
                 continue;
             };
             let is_missing = |mount: &Path| drive.starts_with(mount) && !actual.starts_with(mount);
-            if let Some((mount, listed_in)) = expected.iter().find(|(it, _)| is_missing(it)) {
+            if let Some((mount, listed_in)) = expected.iter().find(|(mount, _)| is_missing(mount)) {
                 return Err(DiscoveryError::NotMounted {
                     mount: mount.to_path_buf(),
                     listed_in: listed_in.to_path_buf(),

@@ -55,14 +55,12 @@ impl DriveDiscovery {
                 .filter(|set| set.pattern == pool.pattern)
                 .count();
             let by_number = self.sets.iter().filter(|set| set.id.0 == *number).count();
-            let (known, configured) = (
-                pool.sets,
-                if by_pattern > 0 {
-                    by_pattern
-                } else {
-                    by_number
-                },
-            );
+            let known = pool.sets;
+            let configured = if by_pattern > 0 {
+                by_pattern
+            } else {
+                by_number
+            };
             if configured == 0 {
                 return Err(StateInitError::PoolNotConfigured(*number));
             } else if configured != known {

@@ -32,7 +32,10 @@ pub(crate) fn check_strength(
         let geometry = drives.fold(pool.classes.standard, |strongest, drive| {
             strongest.with_data_at_most(drive.geometry.data())
         });
-        let nodes = pool.sets.iter().map(|set| set.iter().map(|it| it.node));
+        let nodes = pool
+            .sets
+            .iter()
+            .map(|set| set.iter().map(|drive| drive.node));
         let sets = nodes.map(|nodes| PoolStrength::of_set(geometry, nodes));
         sets.reduce(PoolStrength::intersect)
     };
@@ -176,7 +179,7 @@ impl DriveDiscovery {
         let present = self
             .dirs
             .iter()
-            .filter(|it| drive_format(&it.found).is_some());
+            .filter(|dir| drive_format(&dir.found).is_some());
         let present: BTreeSet<u16> = present.map(|entry| entry.pool).collect();
         let mut missing = known - &present;
         let mut unused = known.union(&present).max().map_or(0, |last| last + 1)..;
@@ -186,7 +189,11 @@ impl DriveDiscovery {
                 continue;
             }
             configured.id.0 = *numbers.entry(configured.id.0).or_insert_with(|| {
-                let is_same = |pool: &u16| patterns.get(pool).is_none_or(|it| *it == set.pattern);
+                let is_same = |pool: &u16| {
+                    patterns
+                        .get(pool)
+                        .is_none_or(|pattern| *pattern == set.pattern)
+                };
                 let old = missing.iter().copied().find(is_same);
                 let old = old.and_then(|pool| missing.take(&pool));
                 old.or_else(|| unused.next()).unwrap_or(u16::MAX)

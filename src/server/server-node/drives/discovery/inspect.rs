@@ -163,7 +163,8 @@ pub(super) fn reset_interrupted_formats(dirs: &mut [DriveDir]) {
         }
         for dir in pool {
             if let Some(empty) = dir.unused.take() {
-                (dir.found, dir.partly_formatted) = (empty, true);
+                dir.found = empty;
+                dir.partly_formatted = true;
             }
         }
     }
@@ -200,8 +201,9 @@ pub(super) fn drive_format(found: &PathState) -> Option<&DriveFormat> {
 
 /// Returns whether any drive of this node, present or missing, is a mount point.
 pub(super) fn has_mounts(dirs: &[DriveDir]) -> bool {
-    let implies_mounts =
-        |dir: &DriveDir| drive_format(&dir.found).map(|it| it.mounted || dir.has_mount_marker);
+    let implies_mounts = |dir: &DriveDir| {
+        drive_format(&dir.found).map(|format| format.mounted || dir.has_mount_marker)
+    };
     let mut used = dirs.iter().filter(|dir| dir.rejection.is_none());
     used.any(|dir| implies_mounts(dir) == Some(true))
 }
@@ -290,12 +292,14 @@ pub(super) fn check_set_sizes(
     sets: &[SetLayout<Endpoint>],
 ) -> Result<(), DiscoveryError> {
     for dir in dirs {
-        let drive = drive_format(&dir.found).filter(|d| d.identity.deployment == deployment);
+        let drive =
+            drive_format(&dir.found).filter(|format| format.identity.deployment == deployment);
         let Some(drive) = drive else { continue };
         let set_id = (drive.identity.pool, drive.identity.set);
         let own = sets.iter().find(|set| set.id == set_id);
         let set = own.or_else(|| sets.get(dir.set));
-        let (formatted, configured) = (drive.geometry.drives(), set.map(|set| set.drives.len()));
+        let formatted = drive.geometry.drives();
+        let configured = set.map(|set| set.drives.len());
         if let Some(configured) = configured.filter(|configured| *configured != formatted) {
             return Err(DiscoveryError::SetSize {
                 path: dir.path.clone(),

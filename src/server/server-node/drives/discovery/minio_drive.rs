@@ -26,7 +26,8 @@ pub(crate) fn check_outside_minio(path: &Path) -> Result<(), String> {
 
 fn enclosing_minio_drive(path: &Path) -> Option<PathBuf> {
     resolve(path)?.ancestors().find_map(|directory| {
-        let (parent, name) = (directory.parent()?, directory.file_name()?);
+        let parent = directory.parent()?;
+        let name = directory.file_name()?;
         let is_ignored = name.as_encoded_bytes().starts_with(b".") && name != MINIO_SYSTEM_DIR;
         (!is_ignored && parent.join(MINIO_SYSTEM_DIR).exists()).then(|| parent.to_owned())
     })

@@ -80,7 +80,8 @@ pub(crate) fn persist_pools(topology: &Topology) -> BoxFuture<'_, Result<(), dri
             key: Bytes::from_static(PATTERNS_KEY.as_bytes()),
             value: serde_json::to_vec(&patterns).ok().map(Bytes::from),
         };
-        let (mut stored, mut failed) = (0, Ok(()));
+        let mut stored = 0;
+        let mut failed = Ok(());
         for drive in topology.open_drives() {
             let known = drive.meta_scan(name.clone()).await.unwrap_or_default();
             // A node that has only ever had one pool needs no record.

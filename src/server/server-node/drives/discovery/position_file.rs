@@ -24,7 +24,8 @@ impl PositionStore for PositionFile {
     }
 
     fn store(&self, position: RaftPosition) -> BoxFuture<'static, bool> {
-        let (path, is_failing) = (self.path.clone(), Arc::clone(&self.is_failing));
+        let path = self.path.clone();
+        let is_failing = Arc::clone(&self.is_failing);
         let write = move || {
             let written = write_json(&path, &position);
             if !is_failing.swap(written.is_err(), Ordering::Relaxed)

@@ -120,8 +120,8 @@ impl RequiredKeys {
             last_rewrap(keys).filter(|(generation, _)| *generation > self.since)
         {
             let masters = job.progress.in_use.keys();
-            let paths =
-                masters.filter_map(|it| newest_key_path(&job.key_config, it.split_once('/')?.1));
+            let paths = masters
+                .filter_map(|master| newest_key_path(&job.key_config, master.split_once('/')?.1));
             self.add(generation, paths.map(|path| (path, generation)));
         }
         // Restoring the cluster state can move the generation backwards.
@@ -159,7 +159,9 @@ impl RequiredKeys {
             .iter()
             .find(|path| !keys.lost_keys.contains(path));
         let missing = missing.and_then(|path| {
-            let (path, reason, all) = (path.clone(), reason(path)?, unavailable.join(","));
+            let all = unavailable.join(",");
+            let reason = reason(path)?;
+            let path = path.clone();
             Some(MissingKey { path, reason, all })
         });
         missing.map_or(Ok(self), Err)
@@ -194,7 +196,9 @@ impl Topology {
             };
             let found = Arc::new(Mutex::new(KeyVersions::default()));
             let done = self.on_open_drives(|_| {
-                let (required, cipher, file) = (required.clone(), cipher.clone(), file.clone());
+                let required = required.clone();
+                let cipher = cipher.clone();
+                let file = file.clone();
                 let found = Arc::clone(&found);
                 move |path: &Path| required.store(path, &cipher, &file, &found)
             });
@@ -255,7 +259,8 @@ mod tests {
         let cipher = StateCipher::new(&node.topology.secret);
         let version = serde_json::json!({ "name": "key", "entry": 1, "material": vec![7; 32] });
         let text = serde_json::json!([{}, { "5": version }]).to_string();
-        let (file, hidden) = (dir.path().join("0/sarsen.keys"), dir.path().join("hidden"));
+        let file = dir.path().join("0/sarsen.keys");
+        let hidden = dir.path().join("hidden");
         fs::write(
             &hidden,
             cipher.encrypt(RECORD_NAME, 0, text.as_bytes()).unwrap(),

@@ -110,15 +110,18 @@ impl SecretLocation {
         let Some(secret) = self.load_external()? else {
             // This also covers a state directory that is configured for the first time.
             let found = map_drives(drives, shares::read_from_drive).concat();
-            return ClusterSecret::combine(&found).ok_or_else(|| match found.is_empty() {
-                true => SecretError::Missing(self.to_string()),
-                false => SecretError::TooFewShares,
+            return ClusterSecret::combine(&found).ok_or_else(|| {
+                if found.is_empty() {
+                    SecretError::Missing(self.to_string())
+                } else {
+                    SecretError::TooFewShares
+                }
             });
         };
         let drive_secret = secret.drive_secret();
         let is_valid = drives
             .iter()
-            .any(|(_, it)| it.is_encrypted_with(&drive_secret));
+            .any(|(_, format)| format.is_encrypted_with(&drive_secret));
         let mismatch = || SecretError::Mismatch(self.to_string());
         is_valid.then_some(secret).ok_or_else(mismatch)
     }
@@ -149,7 +152,8 @@ pub fn find_local_secret(contact: &RemoteNode) -> Option<ClusterSecret> {
     let from_shares = || {
         let read_shares = |path: PathBuf| {
             move || {
-                drive_format(&drive::inspect(&path)).map(|it| shares::read_from_drive(&path, it))
+                drive_format(&drive::inspect(&path))
+                    .map(|format| shares::read_from_drive(&path, format))
             }
         };
         let reads = contact.drives.iter().cloned().map(read_shares).collect();
@@ -178,7 +182,10 @@ fn read(path: &Path) -> io::Result<Option<ClusterSecret>> {
 
 fn write(path: &Path, secret: &ClusterSecret) -> io::Result<()> {
     let directory = std::path::absolute(path.parent().unwrap_or(path))?;
-    let created_dirs = directory.ancestors().take_while(|it| !it.exists()).count();
+    let created_dirs = directory
+        .ancestors()
+        .take_while(|path| !path.exists())
+        .count();
     fs::create_dir_all(&directory)?;
     let file = AtomicFile::create(path, 0o600)?;
     file.as_file().write_all(secret.to_hex().as_bytes())?;

@@ -73,10 +73,8 @@ pub(crate) fn update_shares<'a>(
     cluster_state: &'a ClusterState,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        let (holders, topology) = (
-            share_holders(topology, &cluster_state.view()),
-            Arc::clone(topology),
-        );
+        let holders = share_holders(topology, &cluster_state.view());
+        let topology = Arc::clone(topology);
         // A panic leaves the existing shares in place.
         let _ = spawn_blocking(move || topology.distribute_shares(&holders)).await;
     })
@@ -94,8 +92,12 @@ impl Topology {
     fn share_for(&self, handle: &Arc<DriveHandle>, holders: &[Arc<DriveHandle>]) -> Option<Share> {
         // Each pool yields the secret by itself, so that any other pool may be lost.
         let pool = handle.identity().pool;
-        let pool_holders = || holders.iter().filter(|it| it.identity().pool == pool);
-        let index = pool_holders().position(|it| Arc::ptr_eq(it, handle))?;
+        let pool_holders = || {
+            holders
+                .iter()
+                .filter(|holder| holder.identity().pool == pool)
+        };
+        let index = pool_holders().position(|holder| Arc::ptr_eq(holder, handle))?;
         Some(self.secret.share(index, threshold(pool_holders().count())))
     }
 
@@ -152,7 +154,7 @@ impl Topology {
         }
         let drives_in = |pool| {
             self.local_handles()
-                .filter(|it| it.identity().pool == pool)
+                .filter(|handle| handle.identity().pool == pool)
                 .count()
         };
         let fewest = self

@@ -29,7 +29,7 @@ fn remote(node: NodeId, identity: Identity) -> Arc<dyn Drive> {
 
 fn start(dir: &Path, node: u64, decision: Option<DeploymentId>) -> Result<Topology, String> {
     let discovery = discover(&config(dir), NodeId::new(node)).map_err(|error| error.to_string())?;
-    let decision = decision.map(|it| (it, ClusterSecret::from_bytes([7; 32])));
+    let decision = decision.map(|decision| (decision, ClusterSecret::from_bytes([7; 32])));
     let topology = discovery.format_and_open(decision, remote);
     topology.map_err(|error| {
         error

@@ -32,7 +32,8 @@ fn copy_tree(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
-        let (from, to) = (entry.path(), to.join(entry.file_name()));
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         if from.is_dir() {
             copy_tree(&from, &to);
         } else {
@@ -142,7 +143,8 @@ impl Fixture {
 fn demoted_drive_cannot_be_activated_before_admission() {
     block_on(async {
         let fixture = Fixture::filled().await;
-        let (node, drive) = (&fixture.node, fixture.handle(1).local().unwrap());
+        let node = &fixture.node;
+        let drive = fixture.handle(1).local().unwrap();
         drive
             .set_rebuild_state(RebuildState::Rebuilding)
             .await

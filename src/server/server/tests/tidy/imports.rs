@@ -124,7 +124,11 @@ fn module_graph(files: &[Source], folder: &str) -> Graph {
 
 /// Returns the name that `path` looks up in the crate root, from a module `depth` levels below it.
 fn root_name(path: &Path, depth: usize) -> Option<String> {
-    let supers = path.segments.iter().take_while(|s| *s == "super").count();
+    let supers = path
+        .segments
+        .iter()
+        .take_while(|segment| *segment == "super")
+        .count();
     let index = match (path.segments.first()?.as_str(), depth) {
         ("crate", _) | ("self", 0) => 1,
         _ if supers == depth => supers,
@@ -178,7 +182,8 @@ fn parse_tree(code: &mut &str, mut segments: Vec<String>, paths: &mut Vec<Path>)
     if take_token(&mut rest, "as ") {
         let alias = take_identifier(&mut rest);
         if !rest.starts_with("::") {
-            (name, *code) = (alias.to_owned(), rest);
+            name = alias.to_owned();
+            *code = rest;
         }
     }
     paths.push(Path { segments, name });

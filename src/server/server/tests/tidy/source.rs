@@ -87,8 +87,14 @@ fn comment_len(text: &str) -> usize {
     let mut pos = 0;
     while pos < text.len() {
         match text.get(pos..pos + 2) {
-            Some("/*") => (depth, pos) = (depth + 1, pos + 2),
-            Some("*/") => (depth, pos) = (depth - 1, pos + 2),
+            Some("/*") => {
+                depth += 1;
+                pos += 2;
+            }
+            Some("*/") => {
+                depth -= 1;
+                pos += 2;
+            }
             _ => pos += 1,
         }
         if depth == 0 {

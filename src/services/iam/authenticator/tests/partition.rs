@@ -23,7 +23,8 @@ struct TestTransport(Arc<Net>, u64);
 
 impl RaftTransport for TestTransport {
     fn call(&self, to: u64, request: proto::raft::Request, within: Duration) -> TransportFuture {
-        let (net, from) = (Arc::clone(&self.0), self.1);
+        let net = Arc::clone(&self.0);
+        let from = self.1;
         Box::pin(async move {
             let unreachable = |reason: &str| RaftTransportError::Unreachable(reason.to_owned());
             if net.partitioned.load(Ordering::SeqCst) && (from == 1 || to == 1) {

@@ -45,7 +45,8 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let (name, text) = (|| select(&NAMES[..]), || select(&POLICIES[..]));
+    let name = || select(&NAMES[..]);
+    let text = || select(&POLICIES[..]);
     prop_oneof![
         3 => (name(), text()).prop_map(|(name, text)| Step::SetPolicy(name, text)),
         3 => (name(), any::<bool>()).prop_map(|(name, group)| Step::Assign(name, group)),
@@ -120,7 +121,8 @@ async fn create_service_account(iam: &Iam, policy: Option<&str>) -> DerivedCrede
 }
 
 async fn apply_step(iam: &Iam, step: Step, children: &mut Vec<DerivedCredential>) {
-    let (eve, staff) = (|| "eve".to_owned(), || "staff".to_owned());
+    let eve = || "eve".to_owned();
+    let staff = || "staff".to_owned();
     let join = || IdentityChange::AddGroupMembers {
         group: staff(),
         users: BTreeSet::from([eve()]),
@@ -145,7 +147,8 @@ async fn apply_step(iam: &Iam, step: Step, children: &mut Vec<DerivedCredential>
         }],
         Step::RecreateUser => {
             children.iter_mut().for_each(|child| child.is_valid = false);
-            let (credential, enabled) = (credential("eve"), true);
+            let credential = credential("eve");
+            let enabled = true;
             let again = IdentityChange::SetUser {
                 credential,
                 enabled,
@@ -170,7 +173,8 @@ async fn apply_step(iam: &Iam, step: Step, children: &mut Vec<DerivedCredential>
                 r#"{{"Statement": {{"Effect": "{effect}", "Principal": {{"AWS": "arn:aws:iam::1:user/eve"}},
                 "Action": "s3:PutObject", "Resource": "arn:aws:s3:::abc/*"}}}}"#
             );
-            let (name, policy) = ("abc".to_owned(), Some(policy));
+            let name = "abc".to_owned();
+            let policy = Some(policy);
             let set = Command::SetBucketPolicy { name, policy };
             iam.cluster_state.propose(set).await.unwrap();
             Vec::new()
@@ -223,7 +227,8 @@ fn allowed_by_policy(identity: &Identity, policy: Option<&str>) -> Vec<bool> {
 
 async fn check_history(history: Vec<Step>) {
     let iam = new_iam().await;
-    let (name, created_ms) = ("abc".to_owned(), 1);
+    let name = "abc".to_owned();
+    let created_ms = 1;
     let create = Command::CreateBucket {
         name,
         id: 1,
@@ -323,8 +328,10 @@ async fn session_token_requires_matching_key_and_secret() {
         let authenticated = authenticate(&iam, name, secret.clone(), token, now_ms).await;
         authenticated.map(|authenticated| authenticated.uses_primary_key())
     };
-    let (name, own) = (&one.name, SecretKey::new("secret of eve"));
-    let (root_token, user_token) = (one.token.as_deref(), other.token.as_deref());
+    let name = &one.name;
+    let own = SecretKey::new("secret of eve");
+    let root_token = one.token.as_deref();
+    let user_token = other.token.as_deref();
     assert_eq!(
         try_auth(name, &one.secret, root_token, NOW).await,
         Ok(false)

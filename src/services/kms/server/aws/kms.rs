@@ -115,7 +115,8 @@ impl VendorApi for AwsKms {
     }
 
     async fn list(&self) -> Result<Vec<String>, Error> {
-        let (mut names, mut body) = (Vec::new(), json!({ "Limit": 100 }));
+        let mut names = Vec::new();
+        let mut body = json!({ "Limit": 100 });
         loop {
             let page = self.0.send("ListAliases", body).await?.check_status()?;
             let customer_aliases = aliases(&page).filter(|name| !name.starts_with("aws/"));

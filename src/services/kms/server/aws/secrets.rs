@@ -73,7 +73,8 @@ impl SecretStore for SecretsManager {
 
     async fn names(&self) -> Result<Vec<String>, Error> {
         let filters = json!([{ "Key": "name", "Values": [self.prefix] }]);
-        let (mut names, mut body) = (Vec::new(), json!({ "Filters": filters, "MaxResults": 100 }));
+        let mut names = Vec::new();
+        let mut body = json!({ "Filters": filters, "MaxResults": 100 });
         loop {
             let page = self
                 .aws

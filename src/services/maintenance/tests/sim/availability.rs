@@ -93,7 +93,8 @@ impl KeyState {
         }
         match operation {
             Operation::Put(layout, value) => {
-                let (etag, tags) = (etag_of(&make_body(layout, value)), Vec::new());
+                let etag = etag_of(&make_body(layout, value));
+                let tags = Vec::new();
                 versions.insert(0, Some(Object { etag, tags }));
             }
             Operation::SetTag(value) => {
@@ -103,7 +104,8 @@ impl KeyState {
             }
             Operation::Delete if versioning != Versioning::Off => versions.insert(0, None),
             Operation::DeleteVersion(_, etag) => {
-                versions.retain(|version| version.as_ref().is_none_or(|it| it.etag != etag));
+                versions
+                    .retain(|version| version.as_ref().is_none_or(|version| version.etag != etag));
             }
             Operation::Delete | Operation::Rewrap => {}
         }
@@ -250,7 +252,8 @@ impl Workload {
     }
 
     async fn send(&self, client: &Client, key: usize, operation: Operation) -> Result<(), Error> {
-        let (name, versioning) = (key_name(key), self.world.plan.versioning);
+        let name = key_name(key);
+        let versioning = self.world.plan.versioning;
         let version = match operation {
             Operation::Put(layout, value) => {
                 let body = make_body(layout, value);
@@ -297,7 +300,8 @@ impl Workload {
     }
 
     async fn head(&self, key: usize, version: Option<VersionId>) -> Result<Option<Object>, Error> {
-        let (client, name) = (self.connect()?, key_name(key));
+        let client = self.connect()?;
+        let name = key_name(key);
         let found = client.call(client.store.find(client.bucket, &name, version));
         match found.await.ok_or(NO_RESPONSE)? {
             Ok(found) => Ok(Some(Object {
@@ -411,7 +415,8 @@ impl Workload {
 
     async fn check_listing(&self) -> Result<(), String> {
         let describe = |error| format!("LIST failed: {error}");
-        let (client, request) = (self.connect().map_err(describe)?, self.list_request());
+        let client = self.connect().map_err(describe)?;
+        let request = self.list_request();
         let page = client.call_listing(client.store.list(&request)).await;
         let page = page.unwrap_or(Err(NO_RESPONSE)).map_err(describe)?;
         for key in 0..self.keys.len() {

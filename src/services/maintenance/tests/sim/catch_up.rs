@@ -132,7 +132,8 @@ async fn write(world: &World, keys: Range<usize>) {
             context: None,
         };
         let body = Bytes::from(vec![7; usize::try_from(put.size).unwrap()]);
-        let (store, key) = (&serving[number % serving.len()].store, key(number));
+        let store = &serving[number % serving.len()].store;
+        let key = key(number);
         while store
             .put(world.bucket(), &key, &put, &mut body.clone())
             .await
@@ -160,8 +161,8 @@ async fn wait_until_healed(world: &World, keys: usize) -> Result<(), String> {
         let serving = world.serving();
         let mut serving = serving.iter();
         world.is_fully_serving()
-            && serving.all(|it| {
-                it.maintenance.stats().is_heal_complete() && !it.store.healer().is_degraded()
+            && serving.all(|node| {
+                node.maintenance.stats().is_heal_complete() && !node.store.healer().is_degraded()
             })
     };
     let reported = timeout(HEAL_TIMEOUT, world.wait_until(is_reported)).await;
@@ -181,7 +182,10 @@ async fn wait_until_healed(world: &World, keys: usize) -> Result<(), String> {
                 .then_some(record.header.seq)
         });
         let newest: Vec<_> = newest.collect();
-        if newest.iter().any(|it| it.is_none() || *it != newest[0]) {
+        if newest
+            .iter()
+            .any(|record| record.is_none() || *record != newest[0])
+        {
             return Err(format!("reported healed, but key {number} has {newest:?}"));
         }
     }
@@ -202,9 +206,11 @@ async fn check_scrub(world: &World, keys: usize) -> Result<(), String> {
         }
     }
     // A drive may still have the records that the last writes superseded.
-    let (scanned, stored) = (scanned_records(world) - before, NODES * keys);
-    match (stored..=stored + NODES * MISSED_WRITES).contains(&scanned) {
-        true => Ok(()),
-        false => Err(format!("the scrubs read {scanned} of {stored} records")),
+    let scanned = scanned_records(world) - before;
+    let stored = NODES * keys;
+    if (stored..=stored + NODES * MISSED_WRITES).contains(&scanned) {
+        Ok(())
+    } else {
+        Err(format!("the scrubs read {scanned} of {stored} records"))
     }
 }

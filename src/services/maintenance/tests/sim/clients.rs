@@ -55,9 +55,10 @@ fn value_of(bytes: &[u8]) -> Result<u64, String> {
         .first_chunk()
         .ok_or("the body is empty or truncated")?;
     let value = u64::from_le_bytes(*first);
-    match bytes_of(value) == bytes {
-        true => Ok(value),
-        false => Err(format!("the body of value {value} is corrupt")),
+    if bytes_of(value) == bytes {
+        Ok(value)
+    } else {
+        Err(format!("the body of value {value} is corrupt"))
     }
 }
 
@@ -213,7 +214,9 @@ impl Client {
         precondition: Preconditions,
         mut bytes: Bytes,
     ) -> Result<PutOutput, Error> {
-        let (name, class, now) = (self::key(key), StorageClass::Standard, now());
+        let name = self::key(key);
+        let class = StorageClass::Standard;
+        let now = now();
         let etag = Etag::Md5(store::md5_of(&bytes));
         let encryption = self.new_encryption(key);
         let new = NewUpload {
@@ -273,9 +276,10 @@ impl Client {
             ),
             _ => (ClientOp::Put(value), Preconditions::Unconditional),
         };
-        let result = match value.is_multiple_of(MULTIPART_ONE_IN) {
-            true => self.call(self.upload(key, precondition, bytes)).await,
-            false => self.call(self.put(key, precondition, bytes)).await,
+        let result = if value.is_multiple_of(MULTIPART_ONE_IN) {
+            self.call(self.upload(key, precondition, bytes)).await
+        } else {
+            self.call(self.put(key, precondition, bytes)).await
         };
         let op = match (&result, op) {
             (Some(Err(Error::PreconditionFailed)), ClientOp::PutIfAbsent(_)) => {
@@ -351,14 +355,16 @@ impl Client {
         key: usize,
         version: Option<VersionId>,
     ) -> Result<Vec<u8>, Error> {
-        let (name, mut before) = (self::key(key), None);
+        let name = self::key(key);
+        let mut before = None;
         for attempt in 1.. {
             let found = match self.store.find(self.bucket, &name, version).await {
                 // The record was removed before it could be read.
                 Err(Error::Damaged) if attempt < READ_ATTEMPTS_MAX => continue,
                 found => found?,
             };
-            let (seq, declared) = (found.header.seq, (found.header.size, found.header.etag));
+            let seq = found.header.seq;
+            let declared = (found.header.size, found.header.etag);
             let metadata = found.metadata.clone();
             let mut bytes = Vec::new();
             let mut chunks = std::pin::pin!(found.stream(ByteRange::full(u64::MAX)));
@@ -462,12 +468,15 @@ pub(crate) async fn run_client(
     history: Arc<History>,
     mut rng: Rng,
 ) -> Result<(), String> {
-    let (keys, nodes) = (world.plan.keys, world.plan.nodes);
+    let keys = world.plan.keys;
+    let nodes = world.plan.nodes;
     let mut seen = vec![None; keys];
     for _ in 0..world.plan.ops_per_client {
         sleep(rng.millis(0, world.plan.think_max_ms)).await;
         let request_timeout = rng.pick(&[200, 3_000, 60_000]);
-        let (node, key, choice) = (rng.below(nodes), rng.below(keys), rng.below(16));
+        let node = rng.below(nodes);
+        let key = rng.below(keys);
+        let choice = rng.below(16);
         let request_timeout = Duration::from_millis(request_timeout);
         let Some(client) = Client::connect(&world, &history, node, request_timeout) else {
             continue;

@@ -282,7 +282,9 @@ impl DriveClient {
             return Box::pin(pending());
         }
         let response = operation(&self.bay.drive());
-        let (net, local, delay) = (Arc::clone(&self.net), self.local, self.net.disk_delay());
+        let net = Arc::clone(&self.net);
+        let local = self.local;
+        let delay = self.net.disk_delay();
         Box::pin(async move {
             let response = response.await;
             if !delay.is_zero() {
@@ -306,7 +308,8 @@ impl DriveClient {
             Ok(target) => target,
             Err(error) => return Box::pin(ready(Err(error))),
         };
-        let (bay, for_quorum) = (Arc::clone(&self.bay), for_quorum && target.for_quorum);
+        let bay = Arc::clone(&self.bay);
+        let for_quorum = for_quorum && target.for_quorum;
         let handler = move || async move {
             let response = operation(&bay.checked_drive(target.drive, for_quorum)?).await;
             bay.checked_drive(target.drive, for_quorum)?;
@@ -320,10 +323,8 @@ impl DriveClient {
 }
 
 pub(crate) fn describe_key(record_key: &RecordKey) -> String {
-    let (bytes, key) = (
-        record_key.as_bytes(),
-        String::from_utf8_lossy(record_key.key()),
-    );
+    let bytes = record_key.as_bytes();
+    let key = String::from_utf8_lossy(record_key.key());
     format!(
         "{:?} {key} {:x?}",
         record_key.space(),
@@ -353,12 +354,10 @@ fn log_result<T: Send + 'static>(
     if !tracing::enabled!(tracing::Level::DEBUG) {
         return response;
     }
-    let (
-        net,
-        Identity {
-            pool, drive_index, ..
-        },
-    ) = (Arc::clone(net), drive.identity());
+    let net = Arc::clone(net);
+    let Identity {
+        pool, drive_index, ..
+    } = drive.identity();
     Box::pin(async move {
         let response = response.await;
         let error = response.as_ref().err();
@@ -383,32 +382,38 @@ fn with_timeout<T: Send + 'static>(
 
 impl Drive for DriveClient {
     fn identity(&self) -> Identity {
-        match self.is_local() {
-            true => self.bay.drive().identity(),
-            false => self.cached.lock().identity.clone(),
+        if self.is_local() {
+            self.bay.drive().identity()
+        } else {
+            self.cached.lock().identity.clone()
         }
     }
 
     fn status(&self) -> Status {
-        match self.is_local() {
-            true => self.bay.drive().status(),
-            false => self.cached.lock().status.clone(),
+        if self.is_local() {
+            self.bay.drive().status()
+        } else {
+            self.cached.lock().status.clone()
         }
     }
 
     fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
-        let (cached, mutant) = (Arc::clone(&self.cached), self.mutant);
-        let pending_watermarks = match self.is_local() {
-            true => Vec::new(),
-            false => self.pending_watermarks.lock().clone(),
+        let cached = Arc::clone(&self.cached);
+        let mutant = self.mutant;
+        let pending_watermarks = if self.is_local() {
+            Vec::new()
+        } else {
+            self.pending_watermarks.lock().clone()
         };
-        let (net, leaseholder) = (Arc::clone(&self.net), self.local.node);
+        let net = Arc::clone(&self.net);
+        let leaseholder = self.local.node;
         let node = self.bay.node;
         let reply = self.call(false, move |drive| {
             pending_watermarks
                 .into_iter()
                 .for_each(|watermarks| drive.mark_committed(watermarks));
-            let (header, fence) = (&commit.record.header, commit.fence);
+            let header = &commit.record.header;
+            let fence = commit.fence;
             net.observe_commit(drive.identity().pool, &commit.record_key, header);
             let description = format!(
                 "{}: {} at {:?}",
@@ -490,10 +495,10 @@ impl Drive for DriveClient {
     }
 
     fn mark_committed(&self, watermarks: WatermarkUpdate) {
-        match self.is_local() {
-            true if self.net.is_alive(self.local) => self.bay.drive().mark_committed(watermarks),
-            true => {}
-            false => self.pending_watermarks.lock().push(watermarks),
+        if !self.is_local() {
+            self.pending_watermarks.lock().push(watermarks);
+        } else if self.net.is_alive(self.local) {
+            self.bay.drive().mark_committed(watermarks);
         }
     }
 
@@ -518,9 +523,10 @@ impl Drive for DriveClient {
             let inserted = write
                 .insert
                 .iter()
-                .map(|it| (it.id.change.seq, it.id.target));
+                .map(|entry| (entry.id.change.seq, entry.id.target));
             let removed = write.remove.iter().map(|id| (id.change.seq, id.target));
-            let (inserted, removed) = (Vec::from_iter(inserted), Vec::from_iter(removed));
+            let inserted = Vec::from_iter(inserted);
+            let removed = Vec::from_iter(removed);
             let description = format!("queue: insert {inserted:?}, remove {removed:?}");
             log_result(&net, drive, description, drive.write_queue(write))
         })
@@ -580,30 +586,34 @@ impl Drive for DriveClient {
         records
             .flat_map(|write| &write.value)
             .for_each(|record| self.net.check_raft_nonce(record));
-        match self.is_local() {
-            true => self.call_local(|drive| {
-                let (net, node) = (Arc::clone(&self.net), self.bay.node);
+        if self.is_local() {
+            self.call_local(|drive| {
+                let net = Arc::clone(&self.net);
+                let node = self.bay.node;
                 let written = drive.meta_write(writes);
                 Box::pin(async move {
                     net.wait_for_sync(node).await;
                     written.await
                 })
-            }),
-            false => Box::pin(ready(Err(REMOTE_METADATA_ERROR))),
+            })
+        } else {
+            Box::pin(ready(Err(REMOTE_METADATA_ERROR)))
         }
     }
 
     fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
-        match self.is_local() {
-            true => self.call_local(|drive| drive.meta_scan(prefix)),
-            false => Box::pin(ready(Err(REMOTE_METADATA_ERROR))),
+        if self.is_local() {
+            self.call_local(|drive| drive.meta_scan(prefix))
+        } else {
+            Box::pin(ready(Err(REMOTE_METADATA_ERROR)))
         }
     }
 
     fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
-        match self.is_local() {
-            true => self.bay.drive().log_positions(),
-            false => self.cached.lock().log_positions.clone(),
+        if self.is_local() {
+            self.bay.drive().log_positions()
+        } else {
+            self.cached.lock().log_positions.clone()
         }
     }
 }

@@ -32,9 +32,11 @@ impl ObjectEncryption {
                 ..SimBody::default()
             };
         };
-        let (size, salt) = (plain.len() as u64, random());
+        let size = plain.len() as u64;
+        let salt = random();
         let mut encryptor = StreamEncryptor::new(key, &EncryptedPart { number, size, salt });
-        let (md5_input, mut bytes) = (vec![plain.clone()], Vec::<u8>::new());
+        let md5_input = vec![plain.clone()];
+        let mut bytes = Vec::<u8>::new();
         while !plain.is_empty() {
             let chunk = assert_recorded(|| encryptor.update(&mut plain).unwrap().unwrap());
             bytes.extend_from_slice(&chunk);
@@ -109,7 +111,8 @@ impl Client {
         let (_, data_key) = self.unwrap_key(number, metadata);
         let parts: Vec<EncryptedPart> = metadata.extents.iter().map(Extent::to_segment).collect();
         let mut decryptor = StreamDecryptor::new(&data_key, &parts, ByteRange::full(u64::MAX));
-        let (len, plain) = (stored.len() as u64, decryptor.update(stored.into()));
+        let len = stored.len() as u64;
+        let plain = decryptor.update(stored.into());
         let plain = plain.expect("every chunk decrypts");
         let expected_len: u64 = parts
             .iter()
@@ -124,13 +127,15 @@ impl Client {
         let name = key(number);
         let found = self.store.find(self.bucket, &name, None).await?;
         let (old, data_key) = self.unwrap_key(number, &found.metadata);
-        let (new, version) = (self.wrap_key(number, &data_key), found.header.version);
+        let new = self.wrap_key(number, &data_key);
+        let version = found.header.version;
         let request = self.store.rewrap(self.bucket, &name, version, &old, &new);
         request.await
     }
 
     fn wrap_key(&self, number: usize, data_key: &DataKey) -> Envelope {
-        let (kek, context) = (KeyEncryptionKey::new(SSE_C_KEY), self.context(number));
+        let kek = KeyEncryptionKey::new(SSE_C_KEY);
+        let context = self.context(number);
         assert_recorded(|| {
             Envelope::wrap_key(EnvelopeKind::SseC, &kek, &context, data_key, random())
         })

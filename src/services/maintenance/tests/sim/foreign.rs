@@ -62,9 +62,10 @@ impl Source {
 
     /// Returns the requests of one kind, and the opposite ones.
     fn requests(&mut self, is_import: bool) -> (&mut Requests, Requests) {
-        match is_import {
-            true => (&mut self.imports, self.removals),
-            false => (&mut self.removals, self.imports),
+        if is_import {
+            (&mut self.imports, self.removals)
+        } else {
+            (&mut self.removals, self.imports)
         }
     }
 }
@@ -131,7 +132,8 @@ impl ForeignWorkload {
             .await
             .unwrap();
         let bucket = cluster_state.view().buckets[BUCKET].id();
-        let (mut keys, mut rng) = (world.contended_keys(bucket), Rng::new(world.plan.seed, 59));
+        let mut keys = world.contended_keys(bucket);
+        let mut rng = Rng::new(world.plan.seed, 59);
         keys.truncate(KEYS_MAX);
         keys.dedup();
         let sources = keys
@@ -154,7 +156,8 @@ impl ForeignWorkload {
 
     /// Runs one client's random operations.
     pub(crate) async fn run_client(self: Arc<Self>, mut rng: Rng) -> Result<(), String> {
-        let (plan, count) = (&self.world.plan, self.sources.lock().len());
+        let plan = &self.world.plan;
+        let count = self.sources.lock().len();
         for _ in 0..plan.ops_per_client {
             sleep(rng.millis(0, plan.think_max_ms)).await;
             let Some(client) = self.connect(rng.below(plan.nodes)) else {
@@ -176,7 +179,8 @@ impl ForeignWorkload {
                         .await;
                 }
                 _ => {
-                    let (name, tags) = (key(number), vec![("a".to_owned(), "b".to_owned())]);
+                    let name = key(number);
+                    let tags = vec![("a".to_owned(), "b".to_owned())];
                     client
                         .call(client.store.set_tags(
                             self.bucket,
@@ -204,7 +208,8 @@ impl ForeignWorkload {
         let in_parts = is_import && rng.one_in(4);
         let mut before = self.sources.lock()[index].clone();
         self.sources.lock()[index].requests(is_import).0.sent += 1;
-        let (key, version) = (before.key, before.version);
+        let key = before.key;
+        let version = before.version;
         let import = Preconditions::Foreign(version);
         let removal = Preconditions::ForeignRemoval(ForeignRemoval {
             origin: version.origin,
@@ -236,7 +241,8 @@ impl ForeignWorkload {
             (Some(Ok(()) | Err(Error::PreconditionFailed)), _) => {}
             _ => return Ok(()),
         }
-        let (opposite, requests) = (before.requests(is_import).1, source.requests(is_import).0);
+        let opposite = before.requests(is_import).1;
+        let requests = source.requests(is_import).0;
         requests.acknowledged += 1;
         if opposite.acknowledged == opposite.sent {
             requests.follows = requests.follows.max(Some(opposite.sent));
@@ -251,7 +257,8 @@ impl ForeignWorkload {
         client: &Client,
         number: usize,
     ) -> Result<Option<Vec<RecordHeader>>, String> {
-        let (before, name) = (self.sources.lock().clone(), key(number));
+        let before = self.sources.lock().clone();
+        let name = key(number);
         let keys = ListRequest {
             bucket: self.bucket,
             prefix: name.as_str().to_owned(),
@@ -289,17 +296,21 @@ impl ForeignWorkload {
             }
         }
         let after = self.sources.lock().clone();
-        for (source, later) in before.iter().zip(&after).filter(|(it, _)| it.key == number) {
+        for (source, later) in before
+            .iter()
+            .zip(&after)
+            .filter(|(source, _)| source.key == number)
+        {
             let expected = (source.version.modified, source.version.id);
             let is_wrong = match source.existed_until(later) {
                 Some(true) => {
-                    !listed.iter().any(|it| rank(it) == expected)
-                        || current.iter().any(|it| rank(it) < expected)
+                    !listed.iter().any(|header| rank(header) == expected)
+                        || current.iter().any(|header| rank(header) < expected)
                 }
                 Some(false) => listed
                     .iter()
                     .chain(&current)
-                    .any(|it| it.version == expected.1),
+                    .any(|header| header.version == expected.1),
                 None => false,
             };
             if is_wrong {
@@ -320,8 +331,11 @@ impl ForeignWorkload {
             let listed = self.check(&client, number).await?;
             let listed = listed.ok_or_else(|| format!("key {number} is unavailable"))?;
             let current = client.store.find(self.bucket, &key(number), None).await;
-            let first = listed.first().filter(|it| it.kind == RecordKind::Object);
-            if current.ok().map(|found| found.header.version) != first.map(|it| it.version) {
+            let first = listed
+                .first()
+                .filter(|header| header.kind == RecordKind::Object);
+            if current.ok().map(|found| found.header.version) != first.map(|header| header.version)
+            {
                 return Err(format!(
                     "the current version is not the first of {listed:#?}"
                 ));
@@ -331,7 +345,7 @@ impl ForeignWorkload {
                 let body = source
                     .body
                     .as_deref()
-                    .filter(|_| listed.iter().any(|it| it.version == id));
+                    .filter(|_| listed.iter().any(|header| header.version == id));
                 if client.read_body(number, Some(id)).await.ok().as_deref() != body {
                     return Err(format!("the content of {:?} is wrong", source.version));
                 }

@@ -56,7 +56,8 @@ impl ShardStager for OpenStage {
 /// Waits until all currently open handles are closed. Those of dead processes are ignored, since
 /// they close with their connections.
 pub(crate) async fn check_all_closed(net: &Net) -> Result<(), String> {
-    let (opened, deadline) = (net.handles.0.lock().clone(), net.elapsed() + CLOSE_TIMEOUT);
+    let opened = net.handles.0.lock().clone();
+    let deadline = net.elapsed() + CLOSE_TIMEOUT;
     loop {
         let open = opened.iter().filter_map(Weak::upgrade);
         let open: Vec<Handle> = open.filter(|handle| net.is_alive(handle.0)).collect();

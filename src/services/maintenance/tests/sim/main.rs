@@ -134,7 +134,8 @@ fn replay_seed() {
             // Reset the nonce recorder, so that its memory does not count as a leak.
             crypto::detect_nonce_reuse();
         });
-        let (bytes, blocks) = (heap.bytes_current, heap.count_current);
+        let bytes = heap.bytes_current;
+        let blocks = heap.count_current;
         // The log subscriber retains buffers.
         let leaks = bytes > LEAKED_BYTES_MAX && env_u64("SARSEN_SIM_LOG").is_none();
         let verdict = if leaks { "memory leaks: " } else { "" };
@@ -159,11 +160,12 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     if env_u64("SARSEN_SIM_CATCH_UP").is_some() {
         return SimulationPlan::catch_up(seed);
     }
-    let plan = match env_u64("SARSEN_SIM_LEASE_CHURN").is_some()
+    let plan = if env_u64("SARSEN_SIM_LEASE_CHURN").is_some()
         || mutant.is_some_and(Mutant::needs_lease_churn)
     {
-        true => SimulationPlan::with_lease_churn(seed % SCHEDULE_STRIDE),
-        false => SimulationPlan::new(seed % SCHEDULE_STRIDE),
+        SimulationPlan::with_lease_churn(seed % SCHEDULE_STRIDE)
+    } else {
+        SimulationPlan::new(seed % SCHEDULE_STRIDE)
     };
     SimulationPlan {
         seed,
@@ -271,7 +273,10 @@ struct Failure {
 fn children_cpu_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
-    let ticks = fields.skip(13).take(2).map(|it| it.parse::<u64>().unwrap());
+    let ticks = fields
+        .skip(13)
+        .take(2)
+        .map(|field| field.parse::<u64>().unwrap());
     Duration::from_millis(10 * ticks.sum::<u64>())
 }
 
@@ -285,8 +290,10 @@ fn search(
     make_plan: impl Fn(u64) -> SimulationPlan + Sync,
     max_failures: usize,
 ) -> (u64, Vec<Failure>) {
-    let (started, next) = (children_cpu_time(), AtomicU64::new(seeds.start));
-    let (completed, failures) = (AtomicU64::new(0), Mutex::new(Vec::new()));
+    let started = children_cpu_time();
+    let next = AtomicU64::new(seeds.start);
+    let completed = AtomicU64::new(0);
+    let failures = Mutex::new(Vec::new());
     let only_pools = env_u64("SARSEN_SIM_POOLS").is_some();
     let worker = || {
         while failures.lock().len() < max_failures {
@@ -368,7 +375,7 @@ fn keys_stay_available_after_node_loss() {
         let has_shape = |seed: &u64| Shape::for_seed(*seed) == shape;
         let failed = failures
             .iter()
-            .filter(|it| has_shape(&it.plan.seed))
+            .filter(|failure| has_shape(&failure.plan.seed))
             .count();
         let total = (from..from + count).filter(has_shape).count();
         println!("{shape:?}: {failed} of {total} seeds failed");

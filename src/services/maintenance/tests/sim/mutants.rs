@@ -205,18 +205,20 @@ pub(crate) fn commit(
     drive: &MemoryDrive,
     commit: Commit,
 ) -> DriveFuture<CommitAck> {
-    let (fence, record_key) = (commit.fence, commit.record_key.clone());
+    let fence = commit.fence;
+    let record_key = commit.record_key.clone();
     let is_tombstone = commit.record.header.kind == RecordKind::Tombstone;
     let drops_tombstone = Mutant::is(mutant, Mutant::DropTombstones) && is_tombstone;
     let drops = Mutant::is(mutant, Mutant::DropOlder) || drops_tombstone;
     let seq = commit.record.header.seq;
-    let response = match Mutant::is(mutant, Mutant::AcceptAnyFence) {
-        true => bypass_fence(drive, fence.epoch, |drive, epoch| {
+    let response = if Mutant::is(mutant, Mutant::AcceptAnyFence) {
+        bypass_fence(drive, fence.epoch, |drive, epoch| {
             let mut commit = commit.clone();
             commit.fence.epoch = epoch;
             drive.commit(commit)
-        }),
-        false => drive.commit(commit),
+        })
+    } else {
+        drive.commit(commit)
     };
     if drops {
         let request = RecordsRequest {

@@ -128,7 +128,8 @@ pub(crate) async fn inject_faults(world: Arc<World>, mut rng: Rng) {
 }
 
 async fn inject(world: &Arc<World>, kind: FaultKind, duration: Duration, rng: &mut Rng) {
-    let (nodes, node) = (world.plan.nodes, rng.below(world.plan.nodes));
+    let nodes = world.plan.nodes;
+    let node = rng.below(world.plan.nodes);
     tracing::debug!(at = ?world.net.elapsed(), node, ?duration, "{kind:?}");
     match kind {
         FaultKind::Kill => {
@@ -299,7 +300,8 @@ fn corrupt_victim(world: &World, rng: &mut Rng) {
     let records = world.records(&drive, number).unwrap_or_default();
     // Index corruption is a separate case: a drive that detects it is rebuilt.
     for header in records.iter().map(|record| record.header) {
-        let (created_seq, seq) = (header.created_seq, header.seq);
+        let created_seq = header.created_seq;
+        let seq = header.seq;
         match rng.below(3) {
             0 => drop(drive.corrupt_shard(header.data_id, rng.below(2_000))),
             1 => drop(drive.corrupt_inline(&record_key, created_seq, seq, rng.below(40))),

@@ -189,7 +189,8 @@ impl Net {
             .entry((pool, record_key.clone(), header.version))
             .or_insert(SequenceNumber::ZERO);
         if *known < header.seq {
-            (*known, *newest) = (header.seq, self.elapsed());
+            *known = header.seq;
+            *newest = self.elapsed();
         }
     }
 
@@ -292,9 +293,10 @@ impl Net {
     pub(crate) fn cut(&self, from: usize, to: usize, cut: bool) {
         {
             let cuts = &mut self.links.lock().cut;
-            match cut {
-                true => cuts.insert((from, to)),
-                false => cuts.remove(&(from, to)),
+            if cut {
+                cuts.insert((from, to));
+            } else {
+                cuts.remove(&(from, to));
             };
         }
         self.changes.notify_waiters();
@@ -347,9 +349,10 @@ impl Net {
     pub(crate) fn pause(&self, node: usize, pause: bool) {
         {
             let paused = &mut self.links.lock().paused;
-            match pause {
-                true => paused.insert(node),
-                false => paused.remove(&node),
+            if pause {
+                paused.insert(node);
+            } else {
+                paused.remove(&node);
             };
         }
         self.changes.notify_waiters();

@@ -219,12 +219,16 @@ async fn open_cluster_state(world: &Arc<World>, local: Process) -> Arc<ClusterSt
 
 /// Runs `work`, delaying each of its wakeups randomly while faults are being injected.
 async fn with_wakeup_lag(world: Arc<World>, local: Process, work: impl Future<Output = ()>) {
-    let (mut work, mut rng) = (pin!(work), Rng::new(world.plan.seed, 100 + local.start));
+    let mut work = pin!(work);
+    let mut rng = Rng::new(world.plan.seed, 100 + local.start);
     loop {
         let mut is_woken = false;
-        let is_done = poll_fn(|context| match std::mem::replace(&mut is_woken, true) {
-            false => work.as_mut().poll(context).map(|()| true),
-            true => Poll::Ready(false),
+        let is_done = poll_fn(|context| {
+            if std::mem::replace(&mut is_woken, true) {
+                Poll::Ready(false)
+            } else {
+                work.as_mut().poll(context).map(|()| true)
+            }
         });
         if is_done.await {
             return;
@@ -245,10 +249,11 @@ fn gossips_to(world: &World, from: usize, to: usize) -> bool {
 /// Runs the lease allocator with simulated gossip: a process is live if it is reachable directly or
 /// through one other node.
 async fn allocate_leases(world: Arc<World>, local: Process, cluster_state: Arc<ClusterState>) {
-    let ((serving_tx, serving), (_changed, changes)) =
-        (watch::channel(Vec::new()), watch::channel(0));
+    let (serving_tx, serving) = watch::channel(Vec::new());
+    let (_changed, changes) = watch::channel(0);
     let gossip = async {
-        let (net, mut last_seen) = (&world.net, vec![None; world.plan.nodes]);
+        let net = &world.net;
+        let mut last_seen = vec![None; world.plan.nodes];
         loop {
             for (node, last_seen) in last_seen.iter_mut().enumerate() {
                 if (0..net.nodes())
@@ -359,7 +364,8 @@ impl Services {
 
     /// Lets a drive count toward quorum once the heal scans of all nodes report it up to date.
     async fn activate_if_rebuilt(&self, bay: &DriveBay) {
-        let (up_to_date, drive) = (self.store.healer().verified_drives().await, bay.drive());
+        let up_to_date = self.store.healer().verified_drives().await;
+        let drive = bay.drive();
         let rebuilt = store::VerifiedDrive {
             set: bay.set,
             drive_index: bay.drive_index,

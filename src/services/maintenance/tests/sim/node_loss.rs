@@ -153,7 +153,8 @@ pub(crate) struct LossPlan {
 
 impl LossPlan {
     fn new(shape: Shape, rng: &mut Rng) -> Self {
-        let (geometry, domains) = (shape.default_geometry(), shape.domains());
+        let geometry = shape.default_geometry();
+        let domains = shape.domains();
         let victim = rng.below(domains);
         let unavailable = shape.drives() / domains + 1;
         let keeps_majority = shape.drives() - unavailable > shape.drives() / 2;
@@ -174,7 +175,7 @@ impl LossPlan {
         // not cover the hung drive as well, the guarantee applies once the write is acknowledged.
         let exceeds_parity = unavailable > geometry.parity()
             && faulty_drive
-                .is_some_and(|it| it.persists && matches!(it.fault, DriveFault::Hung(_)));
+                .is_some_and(|drive| drive.persists && matches!(drive.fault, DriveFault::Hung(_)));
         let acks = 1 + rng.below(KEYS * (WRITES_PER_KEY - 1));
         let trigger = match rng.below(8) {
             _ if exceeds_parity => Trigger::AfterLastWrite,
@@ -223,7 +224,8 @@ impl SimulationPlan {
     /// Derives a node loss simulation from a seed.
     pub(crate) fn node_loss(seed: u64) -> Self {
         use Versioning::{Enabled, Off, Suspended};
-        let (shape, mut rng) = (Shape::for_seed(seed), Rng::new(seed, 40));
+        let shape = Shape::for_seed(seed);
+        let mut rng = Rng::new(seed, 40);
         Self {
             loss: Some(LossPlan::new(shape, &mut rng)),
             nodes: shape.nodes,
@@ -271,7 +273,7 @@ pub(crate) async fn run(world: &Arc<World>, loss: LossPlan) -> Result<(), String
             while clients.join_next().await.is_some() {}
             if loss
                 .faulty_drive
-                .is_some_and(|it| matches!(it.fault, DriveFault::Hung(_)))
+                .is_some_and(|drive| matches!(drive.fault, DriveFault::Hung(_)))
             {
                 drive_fault.join_next().await;
             }
@@ -373,7 +375,8 @@ async fn write_until_loss(world: &World, loss: &LossPlan, workload: &Arc<Workloa
             .iter()
             .filter(|bay| is_healthy(bay.drive_index))
     };
-    let (mut writers, mut background) = (JoinSet::new(), JoinSet::new());
+    let mut writers = JoinSet::new();
+    let mut background = JoinSet::new();
     let mut rng = Rng::new(world.plan.seed, 42);
     for bay in healthy() {
         background.spawn(batch_commits(bay.drive(), rng.millis(2, 12)));
@@ -407,7 +410,8 @@ async fn write_until_loss(world: &World, loss: &LossPlan, workload: &Arc<Workloa
 }
 
 async fn wait_for_trigger(loss: &LossPlan, mut events: UnboundedReceiver<WriteEvent>) {
-    let (mut acknowledged, mut stored) = (0, HashMap::new());
+    let mut acknowledged = 0;
+    let mut stored = HashMap::new();
     while let Some(event) = events.recv().await {
         match (event, loss.trigger) {
             (WriteEvent::Acknowledged, Trigger::AfterAck { acks, delay })

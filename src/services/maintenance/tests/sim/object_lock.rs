@@ -85,7 +85,10 @@ impl Version {
     fn is_satisfied_by(&self, guarantees: Guarantees, lock: ObjectLock, now: Timestamp) -> bool {
         let is_retained = |mode, until| {
             let required = Retention { mode, until };
-            until <= now || lock.retention.is_some_and(|it| it.extends(required))
+            until <= now
+                || lock
+                    .retention
+                    .is_some_and(|retention| retention.extends(required))
         };
         is_retained(RetentionMode::Compliance, guarantees.compliance_until)
             && (self.is_bypass_sent
@@ -184,7 +187,8 @@ impl LockWorkload {
                     let Version {
                         key: number, id, ..
                     } = self.version(index);
-                    let (name, tags) = (key(number), vec![("a".to_owned(), "b".to_owned())]);
+                    let name = key(number);
+                    let tags = vec![("a".to_owned(), "b".to_owned())];
                     let tagged = client
                         .store
                         .set_tags(self.bucket, &name, Some(id), tags, None);
@@ -204,7 +208,9 @@ impl LockWorkload {
             return;
         };
         // A leaseholder that reaches no majority uses the sender's time, which is constant here.
-        let default = self.default_retention.map(|it| it.starting_at(now()).until);
+        let default = self
+            .default_retention
+            .map(|retention| retention.starting_at(now()).until);
         let version = Version {
             key,
             id: written.version,
@@ -229,17 +235,20 @@ impl LockWorkload {
             retention: (!rng.one_in(5)).then_some(retention),
             bypass_governance: rng.one_in(4),
         };
-        self.update(index, |it| it.is_bypass_sent |= change.bypass_governance);
+        self.update(index, |version| {
+            version.is_bypass_sent |= change.bypass_governance
+        });
         let version = self.version(index);
-        let (name, id) = (key(version.key), Some(version.id));
+        let name = key(version.key);
+        let id = Some(version.id);
         let request = client
             .store
             .set_retention(self.bucket, &name, id, change, None);
         if let (Some(Ok(_)), Some(retention)) = (client.call(request).await, change.retention) {
-            self.update(index, |it| {
+            self.update(index, |version| {
                 let until = match retention.mode {
-                    RetentionMode::Governance => &mut it.acknowledged.governance_until,
-                    RetentionMode::Compliance => &mut it.acknowledged.compliance_until,
+                    RetentionMode::Governance => &mut version.acknowledged.governance_until,
+                    RetentionMode::Compliance => &mut version.acknowledged.compliance_until,
                 };
                 *until = retention.until.max(*until);
             });
@@ -247,20 +256,21 @@ impl LockWorkload {
     }
 
     async fn set_legal_hold(&self, client: &Client, index: usize, is_on: bool) {
-        self.update(index, |it| it.is_release_sent |= !is_on);
+        self.update(index, |version| version.is_release_sent |= !is_on);
         let version = self.version(index);
-        let (name, id) = (key(version.key), Some(version.id));
+        let name = key(version.key);
+        let id = Some(version.id);
         let request = client
             .store
             .set_legal_hold(self.bucket, &name, id, is_on, None);
         if let Some(Ok(_)) = client.call(request).await {
-            self.update(index, |it| it.acknowledged.is_held |= is_on);
+            self.update(index, |version| version.acknowledged.is_held |= is_on);
         }
     }
 
     /// Deletes a version, as a node with a wrong clock and a stale view of the bucket.
     async fn delete(&self, client: &Client, index: usize, bypass_governance: bool) {
-        self.update(index, |it| it.is_bypass_sent |= bypass_governance);
+        self.update(index, |version| version.is_bypass_sent |= bypass_governance);
         let version = self.version(index);
         let delete = DeleteParams {
             versioning: Versioning::Off,
@@ -286,12 +296,14 @@ impl LockWorkload {
             Some(Err(Error::NoSuchKey | Error::NoSuchVersion)) => None,
             _ => return Ok(None),
         };
-        let (after, now) = (self.version(index), self.now());
-        match after.is_satisfied_by(before.acknowledged, lock.unwrap_or_default(), now) {
-            true => Ok(Some(lock.is_some())),
-            false => Err(format!(
+        let after = self.version(index);
+        let now = self.now();
+        if after.is_satisfied_by(before.acknowledged, lock.unwrap_or_default(), now) {
+            Ok(Some(lock.is_some()))
+        } else {
+            Err(format!(
                 "a protected version has the lock {lock:?} at {now:?}: {before:?}"
-            )),
+            ))
         }
     }
 

@@ -95,10 +95,8 @@ impl Client {
             self.call(delete).await;
             return Ok(());
         }
-        let (guard, (value, bytes)) = (
-            self.store.start_bucket_write(self.bucket),
-            self.history.new_value(),
-        );
+        let guard = self.store.start_bucket_write(self.bucket);
+        let (value, bytes) = self.history.new_value();
         let key = usize::try_from(value).unwrap();
         let written = self
             .call(self.put(key, Preconditions::Unconditional, bytes))
@@ -129,7 +127,8 @@ impl Client {
 
     /// Deletes the bucket while a node is cut off from Raft, then writes through that node.
     async fn delete_with_stale_node(self, rng: &mut Rng) -> Result<(), String> {
-        let (world, node) = (Arc::clone(&self.world), rng.below(self.world.plan.nodes));
+        let world = Arc::clone(&self.world);
+        let node = rng.below(self.world.plan.nodes);
         let Some(stale_client) = Self::connect(&world, &self.history, node, REQUEST_TIMEOUT) else {
             return Ok(());
         };
@@ -151,10 +150,8 @@ impl Client {
         self.world
             .net
             .block_raft(stale_node, Duration::from_secs(6));
-        let (name, versioning) = (
-            VERSIONED_BUCKET.to_owned(),
-            cluster_state::Versioning::Enabled,
-        );
+        let name = VERSIONED_BUCKET.to_owned();
+        let versioning = cluster_state::Versioning::Enabled;
         let enable = Command::SetVersioning { name, versioning };
         self.call(self.cluster_state.propose(enable)).await?.ok()?;
         if self.world.plan.mutant == Some(Mutant::VersioningWithoutSync) {
@@ -176,7 +173,8 @@ impl Client {
             .buckets
             .get(VERSIONED_BUCKET)?
             .id();
-        let (key, (_, mut bytes)) = (key(number), self.history.new_value());
+        let key = key(number);
+        let (_, mut bytes) = self.history.new_value();
         let put = PutParams {
             versioning: Versioning::Off,
             preconditions: Preconditions::Unconditional,

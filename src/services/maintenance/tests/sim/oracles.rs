@@ -30,7 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(330);
 pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterState>) {
     let mut changes = cluster_state.watch_applied();
     while changes.changed().await.is_ok() {
-        let (index, view) = (*changes.borrow_and_update(), cluster_state.view());
+        let index = *changes.borrow_and_update();
+        let view = cluster_state.view();
         world.net.trace_event(&[1, index]);
         if !world.states.lock().contains_key(&index) {
             tracing::debug!(at = ?world.net.elapsed(), moves = ?view.pools.relocations, "entry {index:x}");
@@ -58,7 +59,8 @@ fn serialize_state(state: &State) -> Vec<u8> {
 
 /// Checks that no drive loses its copy of a committed record unless a newer record exists.
 pub(crate) async fn monitor_copies(world: Arc<World>, number: usize) {
-    let (mut before, record_key) = (Vec::new(), RecordKey::object(world.bucket(), &key(number)));
+    let mut before = Vec::new();
+    let record_key = RecordKey::object(world.bucket(), &key(number));
     loop {
         sleep(POLL_INTERVAL).await;
         let Some(now) = copies(&world, number) else {
@@ -90,7 +92,8 @@ fn copies(world: &World, number: usize) -> Option<Vec<(u16, usize, RecordHeader)
         .flatten()
         .filter(|bay| (bay.set, bay.drive_index) != world.plan.victim)
     {
-        let (drive, files) = (bay.drive(), bay.drive().files());
+        let drive = bay.drive();
+        let files = bay.drive().files();
         let records = world
             .records(&drive, number)?
             .into_iter()
@@ -210,7 +213,7 @@ pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
             .view()
             .buckets
             .get(foreign::BUCKET)
-            .map(|it| it.id());
+            .map(|bucket| bucket.id());
         let mut has_uploads = false;
         for bucket in [world.bucket()].into_iter().chain(foreign) {
             has_uploads |= services.store.multipart().abort_all(bucket, now()).await != Ok(0);
@@ -304,16 +307,15 @@ async fn verify_drives(world: &World) -> Result<(), String> {
 pub(crate) async fn describe_unhealed(world: &World) -> String {
     let mut report = String::from("the cluster did not heal after the faults ended:");
     for services in world.serving() {
-        let (state, leader) = (
-            services.cluster_state.view(),
-            services.cluster_state.leader(),
-        );
+        let state = services.cluster_state.view();
+        let leader = services.cluster_state.leader();
         let rebuilding = state
             .assignments
             .values()
             .filter(|assignment| !assignment.in_quorum)
             .count();
-        let (process, moves) = (services.process, &state.pools.relocations);
+        let process = services.process;
+        let moves = &state.pools.relocations;
         report += &format!(
             "\n    {process:?}: leader {leader:?}, {rebuilding} drives rebuilding, relocating \
                  {moves:?}"
@@ -344,7 +346,8 @@ pub(crate) async fn read_while_degraded(
         let drive = bay.drive();
         drive.inject_fault(Fault::Offline);
         for number in 0..world.plan.keys {
-            let (node, request_timeout) = (rng.below(world.plan.nodes), rng.millis(50, 3_000));
+            let node = rng.below(world.plan.nodes);
+            let request_timeout = rng.millis(50, 3_000);
             if let Some(client) = Client::connect(world, history, node, request_timeout) {
                 client.read(number).await?;
             }
@@ -373,7 +376,8 @@ pub(crate) async fn final_reads(world: &Arc<World>, history: &Arc<History>) -> R
             return Err(format!("node {node} failed to list the bucket"));
         }
     }
-    let (drives, parity) = (world.plan.geometry.drives(), world.plan.geometry.parity());
+    let drives = world.plan.geometry.drives();
+    let parity = world.plan.geometry.parity();
     let first = rng.below(drives);
     let offline = (first..first + parity).map(|drive_index| drive_index % drives);
     let offline: Vec<MemoryDrive> = offline

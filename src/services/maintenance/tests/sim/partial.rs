@@ -116,7 +116,8 @@ pub(crate) async fn run(world: &Arc<World>, plan: PartialPlan) -> Result<(), Str
         .find(|node| is_leader(node) == plan.on_leader)
         .unwrap();
 
-    let (workload, mut clients) = (Workload::new(world), JoinSet::new());
+    let workload = Workload::new(world);
+    let mut clients = JoinSet::new();
     for key in 0..KEYS {
         clients.spawn(Arc::clone(&workload).run_writer(key));
     }
@@ -174,7 +175,8 @@ async fn return_old_machine(
     victim: usize,
     others: &[usize],
 ) -> Result<(), String> {
-    let (current, behind) = (others[0], others[1]);
+    let current = others[0];
+    let behind = others[1];
     let bays = &world.mirrors[victim];
     let restart_with = |drives: Vec<MemoryDrive>| {
         world.kill(victim);

@@ -81,7 +81,7 @@ impl QueueRules for QueueOracle {
         let mut events = self.events.lock();
         let event = events
             .iter_mut()
-            .rfind(|it| (&it.key, it.seq) == (&id.0, id.1));
+            .rfind(|event| (&event.key, event.seq) == (&id.0, id.1));
         event
             .expect("a change committed without entries")
             .is_committed = true;
@@ -113,8 +113,8 @@ impl SimTarget {
             return DeliveryOutcome::Retry("failed".into());
         }
         let number: usize = str::from_utf8(&entry.payload).unwrap().parse().unwrap();
-        let (mut events, mut deliveries) =
-            (self.oracle.events.lock(), self.oracle.deliveries.lock());
+        let mut events = self.oracle.events.lock();
+        let mut deliveries = self.oracle.deliveries.lock();
         assert_eq!(
             events[number].key,
             (entry.bucket, entry.key.as_str().to_owned())
@@ -185,14 +185,16 @@ pub(crate) async fn check(
     (0..world.plan.nodes).for_each(|node| world.kill(node));
     offline
         .iter()
-        .for_each(|it| it.inject_fault(Fault::Offline));
+        .for_each(|drive| drive.inject_fault(Fault::Offline));
     world.queue.targets_work.store(true, Ordering::Relaxed);
     (0..world.plan.nodes).for_each(|node| world.start(node));
     let delivered = world.wait_until(|| world.queue.check_delivered().is_ok());
     let _ = timeout(DRAIN_TIMEOUT, delivered).await;
     world.queue.check_delivered()?;
     world.queue.check_order()?;
-    offline.iter().for_each(|it| it.clear_fault(Fault::Offline));
+    offline
+        .iter()
+        .for_each(|drive| drive.clear_fault(Fault::Offline));
     check_cleaned_up(world).await?;
     check_versions_reported(world)
 }
@@ -234,18 +236,18 @@ async fn check_cleaned_up(world: &World) -> Result<(), String> {
 fn check_versions_reported(world: &World) -> Result<(), String> {
     let events = world.queue.events.lock();
     for (number, set) in
-        (0..world.plan.keys).flat_map(|it| world.bays.iter().map(move |set| (it, set)))
+        (0..world.plan.keys).flat_map(|number| world.bays.iter().map(move |set| (number, set)))
     {
         let mut records = world.records(&set[0].drive(), number).unwrap_or_default();
-        records.sort_by_key(|it| (it.header.version, std::cmp::Reverse(it.header.seq)));
-        records.dedup_by_key(|it| it.header.version);
+        records.sort_by_key(|record| (record.header.version, std::cmp::Reverse(record.header.seq)));
+        records.dedup_by_key(|record| record.header.version);
         let id = (world.bucket(), key(number).as_str().to_owned());
         for header in records.iter().map(|record| record.header) {
             let mut created = events
                 .iter()
-                .filter(|it| it.key == id && it.seq == header.created_seq);
+                .filter(|event| event.key == id && event.seq == header.created_seq);
             if header.kind != RecordKind::Tombstone
-                && !created.any(|it| it.first_deliveries.len() == 2)
+                && !created.any(|event| event.first_deliveries.len() == 2)
             {
                 return Err(format!(
                     "a target has not received a version of key {number}: {header:?}"
@@ -261,7 +263,7 @@ impl QueueOracle {
         let events = self.events.lock();
         match events
             .iter()
-            .find(|it| it.is_committed && it.first_deliveries.len() < 2)
+            .find(|event| event.is_committed && event.first_deliveries.len() < 2)
         {
             Some(event) => Err(format!("a committed change was not delivered: {event:?}")),
             None => Ok(()),
@@ -269,7 +271,8 @@ impl QueueOracle {
     }
 
     fn check_order(&self) -> Result<(), String> {
-        let (events, mut previous) = (self.events.lock(), BTreeMap::new());
+        let events = self.events.lock();
+        let mut previous = BTreeMap::new();
         for event in events.iter().filter(|event| event.is_committed) {
             let Some(earlier) = previous.insert(&event.key, event) else {
                 continue;

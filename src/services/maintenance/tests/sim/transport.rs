@@ -33,7 +33,8 @@ impl RaftTransport for SimRaftTransport {
         request: proto::raft::Request,
         time_limit: Duration,
     ) -> TransportFuture {
-        let (world, local) = (Arc::clone(&self.0), self.1);
+        let world = Arc::clone(&self.0);
+        let local = self.1;
         let node = usize::try_from(to - 1).unwrap();
         let handler = move || async move {
             world
@@ -111,10 +112,8 @@ impl ForwardTransport for SimForwarder {
             lease.and_then(|lease| nodes.clone().find(|node| node_id(*node) == lease.node));
         match leaseholder.filter(|node| *node != self.local.node) {
             Some(node) if self.world.plan.mutant == Some(Mutant::SendTwice) => {
-                let (first, second) = (
-                    self.send_to_node(node, request.clone()),
-                    self.send_to_node(node, request),
-                );
+                let first = self.send_to_node(node, request.clone());
+                let second = self.send_to_node(node, request);
                 Box::pin(async move {
                     match first.await {
                         Err(ForwardError::OutcomeUnknown(_)) => second.await,

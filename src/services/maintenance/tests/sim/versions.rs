@@ -98,10 +98,8 @@ impl Client {
         let Some(created_seq) = older.get(rng.below(older.len())).copied() else {
             return Ok(());
         };
-        let (version, known) = (
-            Some(VersionId::Versioned(created_seq)),
-            &self.history.versions,
-        );
+        let version = Some(VersionId::Versioned(created_seq));
+        let known = &self.history.versions;
         if let Some(Err(error @ (Error::NoSuchKey | Error::NoSuchVersion | Error::Damaged))) =
             self.call(self.read_body(key, version)).await
             && !known.lock()[key].delete_requested.contains(&created_seq)

@@ -438,7 +438,8 @@ pub(crate) async fn run(plan: SimulationPlan) -> Result<String, String> {
         (None, None, None) => {
             let phases = async {
                 run_phases(&world).await?;
-                let (drives, victim) = (world.plan.geometry.drives(), world.plan.victim.1);
+                let drives = world.plan.geometry.drives();
+                let victim = world.plan.victim.1;
                 queue::check(&world, (victim..drives).chain(0..victim)).await
             };
             timeout(SIMULATED_TIME_MAX, phases).await
@@ -455,7 +456,8 @@ pub(crate) async fn run(plan: SimulationPlan) -> Result<String, String> {
 
 /// Starts the tasks that inject faults.
 fn start_nemesis(world: &Arc<World>) -> JoinSet<()> {
-    let (plan, mut nemesis) = (&world.plan, JoinSet::new());
+    let plan = &world.plan;
+    let mut nemesis = JoinSet::new();
     let rng = |stream| Rng::new(plan.seed, stream);
     nemesis.spawn(move_leases(Arc::clone(world), rng(2)));
     for stream in [4, 7] {
@@ -490,7 +492,8 @@ fn spawn_clients(
         ));
     }
     if plan.enables_versioning {
-        let (world, history) = (Arc::clone(world), Arc::clone(history));
+        let world = Arc::clone(world);
+        let history = Arc::clone(history);
         clients.spawn(operators::check_versioning_with_stale_node(
             world,
             history,
@@ -500,7 +503,8 @@ fn spawn_clients(
 }
 
 async fn run_phases(world: &Arc<World>) -> Result<(), String> {
-    let (plan, history) = (&world.plan, &Arc::new(History::new(world.plan.keys)));
+    let plan = &world.plan;
+    let history = &Arc::new(History::new(world.plan.keys));
     let rng = |stream: usize| Rng::new(plan.seed, u64::try_from(stream).unwrap());
     world.bootstrap().await;
     let locks = LockWorkload::prepare(world, history).await;

@@ -10,9 +10,10 @@ use crate::values::percent_decode;
 ///
 /// Source: PostgreSQL manual, "Connection Strings".
 pub(super) fn parse(text: &str) -> Option<BTreeMap<String, String>> {
-    match text.starts_with("postgres://") || text.starts_with("postgresql://") {
-        true => parse_url(text),
-        false => parse_pairs(text),
+    if text.starts_with("postgres://") || text.starts_with("postgresql://") {
+        parse_url(text)
+    } else {
+        parse_pairs(text)
     }
 }
 
@@ -38,7 +39,8 @@ fn parse_pairs(mut text: &str) -> Option<BTreeMap<String, String>> {
         let (name, rest) = text.split_once('=')?;
         let rest = rest.trim_start();
         let is_quoted = rest.starts_with('\'');
-        let (mut letters, mut value) = (rest[usize::from(is_quoted)..].chars(), String::new());
+        let mut letters = rest[usize::from(is_quoted)..].chars();
+        let mut value = String::new();
         loop {
             match letters.next() {
                 None if is_quoted => return None,

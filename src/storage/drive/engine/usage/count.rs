@@ -83,7 +83,8 @@ impl<'a> ChangeCounter<'a> {
     }
 
     fn count_entries(&mut self, mut iter: MergeIter, end: &[u8]) -> Result<(), Error> {
-        let (mut record_key, mut changed) = (Vec::new(), Vec::new());
+        let mut record_key = Vec::new();
+        let mut changed = Vec::new();
         while self.budget > 0
             && let Some((key, value)) = iter.next_entry()?.filter(|(key, _)| *key < end)
         {
@@ -106,13 +107,17 @@ impl<'a> ChangeCounter<'a> {
             return;
         };
         self.budget = self.budget.saturating_sub(LOOKUP_COST);
-        let (mut before, mut after) = (KeyUsage::default(), KeyUsage::default());
+        let mut before = KeyUsage::default();
+        let mut after = KeyUsage::default();
         let mut changed = changed.iter().peekable();
         let mut visit = |value: &IndexValue| {
             let header = &value.header;
-            let (id, mut is_replaced) = ((header.created_seq, header.seq), false);
+            let id = (header.created_seq, header.seq);
+            let mut is_replaced = false;
             add_record(&mut before, value);
-            while let Some((changed_id, record)) = changed.next_if(|(it, _)| *it >= id) {
+            while let Some((changed_id, record)) =
+                changed.next_if(|(changed_id, _)| *changed_id >= id)
+            {
                 is_replaced = *changed_id == id;
                 record
                     .iter()

@@ -77,7 +77,8 @@ impl Fixture {
         let mut next = commit("unused", self.history.len() as u64 + 1, 0);
         let mut record = Record::clone(&next.record);
         edit(&mut record.header);
-        (next.record_key, next.record) = (Arc::new(key), Arc::new(record));
+        next.record_key = Arc::new(key);
+        next.record = Arc::new(record);
         self.history.push(next.clone());
         next
     }
@@ -135,9 +136,10 @@ impl Fixture {
         for record in &page.records {
             let range = record.record_key.start as usize..record.record_key.end as usize;
             let key = RecordKey::from_bytes(&page.key_bytes[range]).unwrap();
-            let (versions, header) = (keys.entry(key).or_default(), record.header);
+            let versions = keys.entry(key).or_default();
+            let header = record.header;
             let newest = versions.entry(header.version).or_insert(header);
-            *newest = std::cmp::max_by_key(*newest, header, |it| it.seq);
+            *newest = std::cmp::max_by_key(*newest, header, |header| header.seq);
         }
         let mut buckets: BTreeMap<BucketId, UsageCounters> = BTreeMap::new();
         for (key, versions) in keys {
@@ -163,7 +165,10 @@ impl Fixture {
 
 /// Counts the live versions of a key, newest first.
 fn count_key(counters: &mut UsageCounters, space: KeySpace, live: &[RecordHeader]) {
-    let overhead: u64 = live.iter().map(|it| 1024_u64.saturating_sub(it.size)).sum();
+    let overhead: u64 = live
+        .iter()
+        .map(|header| 1024_u64.saturating_sub(header.size))
+        .sum();
     match space {
         KeySpace::Uploads => {
             counters.uploads += 1;
@@ -175,7 +180,10 @@ fn count_key(counters: &mut UsageCounters, space: KeySpace, live: &[RecordHeader
             counters.charged_objects += live.len() as u64;
             counters.overhead_bytes += overhead;
             let has_id = |header: &&RecordHeader| header.version != VersionId::Null;
-            let objects = || live.iter().filter(|it| it.kind == RecordKind::Object);
+            let objects = || {
+                live.iter()
+                    .filter(|header| header.kind == RecordKind::Object)
+            };
             counters.bytes += objects().map(|header| header.size).sum::<u64>();
             objects().for_each(|header| counters.parities[header.geometry.parity()] += 1);
             counters.versions += objects().filter(has_id).count() as u64;
@@ -212,7 +220,8 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Step> {
     let key = (1..3_u64, 0..6_u16).prop_map(|(bucket, name)| {
-        let (id, key) = (BucketId::from_u64(bucket), ObjectKey::parse("k").unwrap());
+        let id = BucketId::from_u64(bucket);
+        let key = ObjectKey::parse("k").unwrap();
         match name {
             0 => RecordKey::upload(id, &key, seq_at(1)),
             1 => RecordKey::part(id, &key, seq_at(1), 1),
@@ -237,8 +246,8 @@ fn steps() -> impl Strategy<Value = Step> {
         Step::RequestFullCount,
     ];
     prop_oneof![
-        8 => (key, kind, any::<bool>(), size).prop_map(|it| Step::Create(it.0, it.1, it.2, it.3)),
-        4 => (index(), prop::bool::weighted(0.7)).prop_map(|it| Step::Update(it.0, it.1)),
+        8 => (key, kind, any::<bool>(), size).prop_map(|args| Step::Create(args.0, args.1, args.2, args.3)),
+        4 => (index(), prop::bool::weighted(0.7)).prop_map(|args| Step::Update(args.0, args.1)),
         1 => index().prop_map(Step::Repeat),
         2 => index().prop_map(Step::Discard),
         6 => prop::sample::select(engine_steps),
@@ -250,7 +259,8 @@ fn apply(mut fixture: Fixture, step: Step) -> Fixture {
     let Fixture { drive, runtime, .. } = &fixture;
     match step {
         Step::Create(key, kind, has_id, size) => fixture.commit(key, |header| {
-            (header.kind, header.size) = (kind, size);
+            header.kind = kind;
+            header.size = size;
             if has_id {
                 header.version = VersionId::Versioned(header.seq);
             }
@@ -369,7 +379,8 @@ fn verification_corrects_wrong_counters() {
         ..UsageCounters::default()
     };
     for bucket in [1, 2] {
-        let (key, value) = (keys::usage_key(bucket), keys::usage_value(wrong));
+        let key = keys::usage_key(bucket);
+        let value = keys::usage_value(wrong);
         let tree = fixture.drive.shared.tree();
         tree.active.write().insert(&key, Some(&value));
     }
@@ -411,7 +422,8 @@ fn large_correction_waits_while_drive_is_full() {
     let mut fixture = Fixture::new();
     fixture.put_all(0..1);
     fixture.drive.close();
-    let (shared, buckets) = (&fixture.drive.shared, MAX_CORRECTED_BUCKETS_IF_FULL + 1);
+    let shared = &fixture.drive.shared;
+    let buckets = MAX_CORRECTED_BUCKETS_IF_FULL + 1;
     let delta = UsageCounters {
         bytes: 7,
         ..UsageCounters::default()
@@ -460,7 +472,10 @@ fn damaged_index_block_does_not_fail_flush_and_causes_full_count() {
     fixture.put_all(0..1_000);
     fixture.drive.close();
     let runs = fixture.drive.runs();
-    let run = runs.iter().map(|run| run.meta()).max_by_key(|it| it.bytes);
+    let run = runs
+        .iter()
+        .map(|run| run.meta())
+        .max_by_key(|meta| meta.bytes);
     let (id, len) = run.map(|run| (run.id, run.bytes)).unwrap();
     drop(runs);
     let path = run_path(&runs_directory(&fixture.dir.path().join("index")), id);

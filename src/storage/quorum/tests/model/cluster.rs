@@ -46,10 +46,8 @@ impl Model {
                     ..Node::default()
                 };
                 if self.config.has(Mutant::KeepDecision) && before.phase == Phase::Ready {
-                    (
-                        next.nodes[node_index].phase,
-                        next.nodes[node_index].versions,
-                    ) = (Phase::Ready, before.versions);
+                    next.nodes[node_index].phase = Phase::Ready;
+                    next.nodes[node_index].versions = before.versions;
                 } else {
                     self.take_over(&mut next, node_index);
                 }
@@ -102,7 +100,8 @@ impl Model {
             let mut next = state.clone();
             let node = &mut next.nodes[node_index];
             node.fence = state.cluster_state.membership;
-            let (record, acks) = (node.in_flight, node.acks);
+            let record = node.in_flight;
+            let acks = node.acks;
             if record.is_some() {
                 self.send_commit(&mut next, node_index, record);
                 if self.config.has(Mutant::KeepAcks) {
@@ -123,9 +122,10 @@ impl Model {
             let mut next = state.clone();
             next.cluster_state.wiped += 1;
             let voting_mutants = [Mutant::EmptyVotes, Mutant::VoteWithStaleRecords];
-            let records = match self.config.restored {
-                true => pack_records(vec![INITIAL_RECORD]),
-                false => Records::default(),
+            let records = if self.config.restored {
+                pack_records(vec![INITIAL_RECORD])
+            } else {
+                Records::default()
             };
             let mode = if voting_mutants
                 .into_iter()
@@ -237,7 +237,7 @@ impl Model {
                     .records
                     .iter()
                     .flat_map(present)
-                    .any(|it| it.same_as(record))
+                    .any(|other| other.same_as(record))
             };
             let void = |record: Record| {
                 history

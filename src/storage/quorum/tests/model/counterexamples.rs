@@ -361,7 +361,8 @@ fn detects_remaining_mutants() {
 #[test]
 fn tests_listed_in_readme_exist() {
     let readme = include_str!("../../README.md");
-    let (mut source, mut found) = (String::new(), 0);
+    let mut source = String::new();
+    let mut found = 0;
     for row in readme.lines().filter(|line| line.starts_with('|')) {
         for word in row.split('`').skip(1).step_by(2) {
             if word.ends_with(".rs") {

@@ -45,7 +45,10 @@ impl Drive {
             MessageKind::Discard => {
                 let is_discarded = |stored: Record| {
                     stored.same_as(record)
-                        || message.extra_records.iter().any(|it| stored.same_as(*it))
+                        || message
+                            .extra_records
+                            .iter()
+                            .any(|extra| stored.same_as(*extra))
                 };
                 self.retain(|stored| !is_discarded(stored));
             }
@@ -111,7 +114,8 @@ impl Drive {
     /// Returns the response to a read of the current version: all records down to the first version
     /// whose newest record is marked and live.
     pub(crate) fn current(&self, is_live: impl Fn(Record) -> bool) -> Records {
-        let (mut response, mut last): (Vec<Record>, Option<Record>) = (Vec::new(), None);
+        let mut response: Vec<Record> = Vec::new();
+        let mut last: Option<Record> = None;
         for record in present(&self.records) {
             if let Some(newest) = last.filter(|newest| newest.created_seq() != record.created_seq())
             {

@@ -145,22 +145,22 @@ impl Model {
             RecoveryDecision::ReadAllVersions => {
                 let mut next = state.clone();
                 let node = &mut next.nodes[node_index];
-                (node.reads_all_versions, node.responses) = (true, Responses::default());
+                node.reads_all_versions = true;
+                node.responses = Responses::default();
                 Some(next)
             }
             RecoveryDecision::Recommit { header, .. } => {
                 let mut next = state.clone();
                 self.restore_counter(&mut next.nodes[node_index]);
-                let (node, record) = (
-                    &mut next.nodes[node_index],
-                    Record::from_header(&header, false),
-                );
+                let node = &mut next.nodes[node_index];
+                let record = Record::from_header(&header, false);
                 if node.sequence == Node::SEQUENCE_MAX {
                     return None;
                 }
                 node.responses = Responses::default();
                 if self.config.has(Mutant::AdoptWithoutRecommit) {
-                    (node.phase, node.versions) = (Phase::Ready, pack_records(vec![record]));
+                    node.phase = Phase::Ready;
+                    node.versions = pack_records(vec![record]);
                     return Some(next);
                 }
                 node.phase = Phase::Recommitting;
@@ -249,9 +249,10 @@ impl Model {
                 responses.records[drive] = responses.records[any];
             }
         }
-        let lease_epoch = match self.config.has(Mutant::CollectInOwnEpoch) {
-            true => 15,
-            false => node.grant,
+        let lease_epoch = if self.config.has(Mutant::CollectInOwnEpoch) {
+            15
+        } else {
+            node.grant
         };
         let stored = |seq| {
             let mut stored = responses.records.iter().flat_map(present);
@@ -325,7 +326,8 @@ impl Model {
 
     pub(crate) fn send_commit(&self, state: &mut State, node_index: usize, record: Record) {
         let node = &mut state.nodes[node_index];
-        (node.in_flight, node.acks) = (record, 0);
+        node.in_flight = record;
+        node.acks = 0;
         let fence = node.fence;
         let node = u8::try_from(node_index).expect("two nodes");
         let message = Message {
@@ -356,9 +358,10 @@ impl Model {
             if record.epoch() == node.grant {
                 node.replaced |= 1 << record.counter();
             }
-            let record = match self.config.has(Mutant::ReencodeWithOldSeq) {
-                true => record.reencoded(),
-                false => record.with_seq(node.issue()).reencoded(),
+            let record = if self.config.has(Mutant::ReencodeWithOldSeq) {
+                record.reencoded()
+            } else {
+                record.with_seq(node.issue()).reencoded()
             };
             self.send_commit(&mut next, node_index, record);
             out.push((Step::Reencode { node: node_index }, next));
@@ -429,8 +432,9 @@ impl Model {
         next.starts[op] += 1;
         let node = &mut next.nodes[node_index];
         if node.phase == Phase::Recovering {
-            (node.phase, node.responses, node.covered_ops) =
-                (Phase::Ready, Responses::default(), 0);
+            node.phase = Phase::Ready;
+            node.responses = Responses::default();
+            node.covered_ops = 0;
         }
         node.issue();
         self.send_commit(&mut next, node_index, record);
@@ -488,10 +492,8 @@ impl Model {
     fn abandon_commit(&self, state: &State, node_index: usize, out: &mut Successors) {
         let mut next = state.clone();
         if self.config.has(Mutant::AbandonKeepCache) {
-            (
-                next.nodes[node_index].in_flight,
-                next.nodes[node_index].acks,
-            ) = (Record::NONE, 0);
+            next.nodes[node_index].in_flight = Record::NONE;
+            next.nodes[node_index].acks = 0;
         } else if self.config.has(Mutant::AbandonAndRecover) {
             self.start_recovery(&mut next, node_index);
         } else {
@@ -564,7 +566,9 @@ impl Model {
         let node = &mut state.nodes[node_index];
         let record = node.in_flight;
         let recommitted = node.phase == Phase::Recommitting;
-        (node.in_flight, node.acks, node.phase) = (Record::NONE, 0, Phase::Ready);
+        node.in_flight = Record::NONE;
+        node.acks = 0;
+        node.phase = Phase::Ready;
         let older = if self.config.versioned {
             node.versions
         } else {
@@ -575,7 +579,8 @@ impl Model {
             node.uncommitted &= !(1 << record.counter() | std::mem::take(&mut node.replaced));
         }
         let mark = commit_watermark(node);
-        let (fence, number) = (node.fence, u8::try_from(node_index).expect("two nodes"));
+        let fence = node.fence;
+        let number = u8::try_from(node_index).expect("two nodes");
         let mark_message = |kind, record| Message {
             kind,
             node: number,

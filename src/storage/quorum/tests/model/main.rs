@@ -100,7 +100,8 @@ fn check_bounded(config: Config) {
         .ok()
         .and_then(|text| text.parse().ok());
     let limit: usize = limit.unwrap_or(DEFAULT_STATE_LIMIT);
-    let (start, model) = (Instant::now(), Model::new(config));
+    let start = Instant::now();
+    let model = Model::new(config);
     let result = explore(&model, limit);
     print_report(&config, "searched", &result, start);
     assert_no_violation(&config, &result);

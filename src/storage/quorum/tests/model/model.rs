@@ -68,7 +68,8 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn new(config: Config) -> Self {
-        let (mut operations, mut previous_op) = (Vec::new(), Vec::new());
+        let mut operations = Vec::new();
+        let mut previous_op = Vec::new();
         for program in config.programs {
             for (index, operation) in program.iter().enumerate() {
                 previous_op.push((index > 0).then(|| operations.len() - 1));
@@ -113,16 +114,20 @@ impl Model {
         state.cluster_state.index = 1;
         state.cluster_state.grants = 1;
         let node = &mut state.nodes[0];
-        (node.grant, node.fence, node.phase) = (1, 1, Phase::Ready);
+        node.grant = 1;
+        node.fence = 1;
+        node.phase = Phase::Ready;
         for op in 0..self.config.initial_ops {
             let seq =
                 INITIAL_RECORD.seq() + u8::try_from(op).expect("programs have few operations");
             let record = Record::new(seq, 0, op).with_mark(true);
-            (node.sequence, node.versions) = (record.counter(), pack_records(vec![record]));
+            node.sequence = record.counter();
+            node.versions = pack_records(vec![record]);
             for drive in &mut state.drives[..self.drives()] {
                 drive.records = pack_records(vec![record]);
             }
-            (state.ops[op], state.starts[op]) = (Progress::Completed, 1);
+            state.ops[op] = Progress::Completed;
+            state.starts[op] = 1;
             state.linearizations = vec![self.semantics().initial(self.config.initial_ops)];
             state.acked = record.with_mark(false);
         }
@@ -153,11 +158,13 @@ impl Model {
             (Operation::Delete, false) => HeaderKind::Tombstone,
             _ => HeaderKind::Object,
         };
-        let (data, parity) = (config.data, config.parity);
+        let data = config.data;
+        let parity = config.parity;
         let degraded = || Geometry::new(data - 1, parity + 1).expect("a legal geometry");
-        let geometry = match record.is_reencoded() {
-            true => degraded(),
-            false => self.geometry,
+        let geometry = if record.is_reencoded() {
+            degraded()
+        } else {
+            self.geometry
         };
         let mut header = record.to_header(kind, config.versioned, geometry);
         if config.node_drives > 0 && !config.has(Mutant::QuorumIgnoresNodes) {
@@ -195,7 +202,7 @@ impl Model {
                     let mut versions = history.versions.iter();
                     let newest = history
                         .current()
-                        .map(|it| Record::from_header(&it.header, false).seq());
+                        .map(|current| Record::from_header(&current.header, false).seq());
                     newest.unwrap_or(0) < state.acked.seq()
                         || versions
                             .any(|version| version.drives.len() < version.header.recommit_quorum())

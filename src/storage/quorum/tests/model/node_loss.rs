@@ -80,9 +80,10 @@ fn count_failures(node_count: u8, node_drives: u8, parity: u8, use_write_set: bo
     let class = Geometry::new(node_count * node_drives - parity, parity).expect("a legal geometry");
     let all = DriveMask::all(class.drives());
     let node = |number: u8| all.iter().skip(number.into()).step_by(node_count.into());
-    let nodes: Vec<DriveMask> = (0..node_count).map(|it| node(it).collect()).collect();
+    let nodes: Vec<DriveMask> = (0..node_count).map(|index| node(index).collect()).collect();
     let nodes = nodes.as_slice();
-    let (policy, lost) = (WritePolicy { class, nodes }, nodes[0]);
+    let policy = WritePolicy { class, nodes };
+    let lost = nodes[0];
     let mut failures = 0;
     for healthy in subsets(nodes, all) {
         let has_majority = healthy.len() >= class.write_quorum_min();

@@ -104,9 +104,11 @@ pub(crate) fn explore(model: &Model, limit: usize) -> Report {
 pub(crate) fn random_walks(model: &Model, walks: usize) -> Report {
     const STEPS_MAX: usize = 100;
     let mut rng: u64 = 0x5EED_0F5A_125E_4001;
-    let (mut states, mut next) = (0, Successors::new());
+    let mut states = 0;
+    let mut next = Successors::new();
     for _ in 0..walks {
-        let (mut state, mut steps) = (model.initial_state(), Vec::new());
+        let mut state = model.initial_state();
+        let mut steps = Vec::new();
         while steps.len() < STEPS_MAX && !model.is_terminal(&state) {
             model.successors(&state, &mut next);
             if next.is_empty() {

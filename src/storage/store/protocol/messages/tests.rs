@@ -150,7 +150,8 @@ fn arb_lock_update() -> impl Strategy<Value = MetadataUpdate> {
 fn arb_op() -> impl Strategy<Value = KeyOp> {
     let now = Timestamp::from_millis(9);
     let delete = (arb_preconditions(), arb_seq()).prop_map(move |(preconditions, created_seq)| {
-        let (versioning, version) = (Versioning::Enabled, Some(VersionId::Versioned(created_seq)));
+        let versioning = Versioning::Enabled;
+        let version = Some(VersionId::Versioned(created_seq));
         KeyOp::Delete(Box::new(DeleteParams {
             versioning,
             version,
@@ -254,7 +255,8 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
         drive_index: 2,
         membership_epoch: Epoch::new(3, 4),
     };
-    let (version, marker) = (Some(VersionId::Null), true);
+    let version = Some(VersionId::Null);
+    let marker = true;
     let outcome = prop_oneof![
         Just(ForwardedResponse::Done),
         written.prop_map(ForwardedResponse::Written),
@@ -328,7 +330,8 @@ proptest! {
         garbage in vec(any::<u8>(), 0..200),
     ) {
         let request = ForwardedRequest::KeyOp { set: 1, record_key: record_key("k"), op };
-        let (request, response) = (request_bytes(&request), response_bytes(&response));
+        let request = request_bytes(&request);
+        let response = response_bytes(&response);
         prop_assert!(parse_request(request.slice(..at.index(request.len()))).is_none());
         prop_assert!(parse_response(response.slice(..at.index(response.len()))).is_none());
         for whole in [request, response] {
@@ -367,7 +370,10 @@ fn retry_decision_depends_on_the_numeric_code() {
 #[test]
 fn unknown_operation_precondition_or_enum_value_is_rejected() {
     // The keys of length-delimited fields with the numbers 1, 2, 15 and 2047.
-    let (unconditional, delete, unknown, unknown_op) = (0x0a, &[0x12], 0x7a, &[0xfa, 0x7f]);
+    let unconditional = 0x0a;
+    let delete = &[0x12];
+    let unknown = 0x7a;
+    let unknown_op = &[0xfa, 0x7f];
     let decode = |op: &[u8], versioning: u8, condition: u8| {
         let bytes = [op, &[6, 0x08, versioning, 0x1a, 2, condition, 0]].concat();
         KeyOp::from_proto(proto::forward::KeyOperation::decode(&bytes[..]).unwrap())

@@ -67,7 +67,7 @@ impl OwnerCounts {
     pub(super) fn pending_max(&self) -> u64 {
         self.by_owner
             .values()
-            .map(|it| it.pending)
+            .map(|usage| usage.pending)
             .max()
             .unwrap_or(0)
     }
@@ -78,7 +78,7 @@ impl OwnerCounts {
             - self
                 .by_owner
                 .values()
-                .map(|it| it.total())
+                .map(|usage| usage.total())
                 .max()
                 .unwrap_or(0)
     }

@@ -287,10 +287,13 @@ impl TargetBacklog {
             self.release(key);
         }
         let (_, limits) = self.consumer.as_ref()?;
-        if self.calls >= limits.concurrency.max(1) || self.pause.is_some_and(|it| now < it.until) {
+        if self.calls >= limits.concurrency.max(1)
+            || self.pause.is_some_and(|pause| now < pause.until)
+        {
             return None;
         }
-        let (batch_len, mut batch) = (limits.batch_len.max(1), Vec::new());
+        let batch_len = limits.batch_len.max(1);
+        let mut batch = Vec::new();
         while batch.len() < batch_len
             && let Some(key) = self.ready.pop()
         {
@@ -367,14 +370,16 @@ impl TargetBacklog {
     /// Lets an open overflow marker of the slot stand for one more change. The marker is not
     /// reported while the result exists.
     pub(crate) fn join_marker(&self, slot: Slot) -> Option<Arc<()>> {
-        let (_, marker) =
-            in_slot(&self.markers, slot).find(|(_, it)| !it.is_closed && !it.is_loaded)?;
+        let (_, marker) = in_slot(&self.markers, slot)
+            .find(|(_, marker)| !marker.is_closed && !marker.is_loaded)?;
         Some(Arc::clone(&marker.commits))
     }
 
     /// Closes all overflow markers, and returns those whose changes are decided.
     pub(crate) fn close_markers(&mut self) -> Vec<QueueEntryId> {
-        self.markers.values_mut().for_each(|it| it.is_closed = true);
+        self.markers
+            .values_mut()
+            .for_each(|marker| marker.is_closed = true);
         let markers = self.markers.iter();
         let decided = markers.filter(|(_, marker)| Arc::strong_count(&marker.commits) == 1);
         decided.map(|(id, _)| *id).collect()
@@ -384,7 +389,7 @@ impl TargetBacklog {
     pub(crate) fn reopen_markers(&mut self) {
         self.markers
             .values_mut()
-            .for_each(|it| it.is_closed = false);
+            .for_each(|marker| marker.is_closed = false);
     }
 }
 

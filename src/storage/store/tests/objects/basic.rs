@@ -29,7 +29,8 @@ async fn objects_round_trip_for_all_sizes_and_geometries() {
     for (data, parity) in [(1, 0), (1, 1), (2, 1), (2, 2), (4, 2)] {
         let store = Fixture::new(data, parity).store(1);
         for (seed, size) in SIZES.into_iter().enumerate() {
-            let (name, bytes) = (format!("o{size}"), content(size, seed as u64));
+            let name = format!("o{size}");
+            let bytes = content(size, seed as u64);
             let written = put(&store, &name, &bytes).await;
             let found = find(&store, &name).await.unwrap();
             assert_eq!(found.header.size, size as u64);
@@ -91,10 +92,12 @@ async fn versions_are_retained_hidden_by_markers_and_deleted_by_id() {
         ..put_params(size)
     };
     put(&store, "k", b"before").await;
-    let (one, two) = (content(9, 1), content(200 << 10, 2));
+    let one = content(9, 1);
+    let two = content(200 << 10, 2);
     let first = try_put(&store, "k", &versioned_params(one.len()), &one).await;
     let second = try_put(&store, "k", &versioned_params(two.len()), &two).await;
-    let (first, second) = (first.unwrap().version, second.unwrap().version);
+    let first = first.unwrap().version;
+    let second = second.unwrap().version;
     assert_eq!(get(&store, "k").await.unwrap(), two);
     assert_eq!(get_version(&store, "k", Some(first)).await.unwrap(), one);
     let null = get_version(&store, "k", Some(VersionId::Null)).await;
@@ -161,7 +164,8 @@ async fn exactly_one_concurrent_if_match_write_wins() {
     let seen = put(&store, "k", b"seen").await.etag.to_string();
     let writers: Vec<_> = (0..8u8)
         .map(|writer| {
-            let (store, seen) = (store.clone(), seen.clone());
+            let store = store.clone();
+            let seen = seen.clone();
             tokio::spawn(async move {
                 let put = PutParams {
                     preconditions: Preconditions::IfMatch(EtagPattern::OneOf(vec![seen])),
@@ -264,7 +268,8 @@ async fn open_read_survives_overwrite_and_delete() {
 /// With spare cores, the body is read on a dedicated thread.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn large_body_is_read_correctly_on_dedicated_thread() {
-    let (fixture, bytes) = (Fixture::new(2, 2), content(11 << 20 | 5, 1));
+    let fixture = Fixture::new(2, 2);
+    let bytes = content(11 << 20 | 5, 1);
     let store = fixture.store(1);
     put(&store, "k", &bytes).await;
     fixture.drives[0].inject_fault(drive::Fault::Offline);

@@ -220,7 +220,8 @@ async fn key_is_not_clean_until_superseded_put_is_discarded() {
             .await
             .is_err()
     );
-    let (store, drive) = (fixture.store(3), &fixture.drives[0]);
+    let store = fixture.store(3);
+    let drive = &fixture.drives[0];
     drive.inject_fault(Fault::Offline);
     delete(&store, "k").await.unwrap();
     drive.clear_fault(Fault::Offline);

@@ -137,12 +137,13 @@ impl DriveLink {
     /// Returns a random delay between a drive's read and the delivery of its response.
     fn response_delay(&self, selector: VersionSelector) -> Duration {
         let mut rng = self.rng.lock();
-        match self.schedule.is_some()
+        if self.schedule.is_some()
             && selector == VersionSelector::Latest
             && next_random(&mut rng).is_multiple_of(16)
         {
-            true => Duration::from_millis(20 + next_random(&mut rng) % 60),
-            false => Duration::ZERO,
+            Duration::from_millis(20 + next_random(&mut rng) % 60)
+        } else {
+            Duration::ZERO
         }
     }
 
@@ -231,8 +232,10 @@ impl Drive for DriveLink {
         if self.mutant == Some(Mutant::NoFence) {
             commit.fence.epoch = highest;
         }
-        let (bay, mutant) = (Arc::clone(&self.bay), self.mutant);
-        let (delay, dead) = (self.delay(), Arc::clone(&self.dead));
+        let bay = Arc::clone(&self.bay);
+        let mutant = self.mutant;
+        let delay = self.delay();
+        let dead = Arc::clone(&self.dead);
         let held = self.schedule.as_ref().map(|(schedule, sender)| {
             let hold = schedule.delivery(*sender, &commit.record_key, bay.identity.drive_index);
             (Arc::clone(schedule), hold)
@@ -244,9 +247,10 @@ impl Drive for DriveLink {
                 None => true,
             };
             tokio::time::sleep(delay).await;
-            match arrives && !dead.load(Ordering::SeqCst) {
-                false => Err(Error::Timeout),
-                true => deliver(&*bay.require_drive()?, mutant, commit).await,
+            if arrives && !dead.load(Ordering::SeqCst) {
+                deliver(&*bay.require_drive()?, mutant, commit).await
+            } else {
+                Err(Error::Timeout)
             }
         });
         if self.mutant == Some(Mutant::AckEarly) {
@@ -268,11 +272,13 @@ impl Drive for DriveLink {
             request.raise_fence = None;
         }
         // Do not delay fence-only requests, because a heal scan sends one per slot.
-        let delay = match request.selector == VersionSelector::CreatedAt(SequenceNumber::ZERO) {
-            true => Duration::ZERO,
-            false => self.delay(),
+        let delay = if request.selector == VersionSelector::CreatedAt(SequenceNumber::ZERO) {
+            Duration::ZERO
+        } else {
+            self.delay()
         };
-        let (bay, late) = (Arc::clone(&self.bay), self.response_delay(request.selector));
+        let bay = Arc::clone(&self.bay);
+        let late = self.response_delay(request.selector);
         Box::pin(async move {
             if delay > Duration::ZERO {
                 tokio::time::sleep(delay).await;

@@ -127,15 +127,17 @@ impl Scenario {
         for (history, plan) in self.histories.iter().zip(&self.schedule.plans) {
             let max_ops = if plan.single_op { 1 } else { 2 };
             for _ in 0..=next_random(rng) % max_ops {
-                let (store, history) = (Arc::clone(&leaseholder.store), Arc::clone(history));
+                let store = Arc::clone(&leaseholder.store);
+                let history = Arc::clone(history);
                 let mut rng = next_random(rng) | 1;
                 let mut contended = plan.contended;
                 clients.spawn(async move {
                     for _ in 0..=next_random(&mut rng) % max_ops {
                         sleep(random_delay(&mut rng, 8)).await;
-                        let choice = match std::mem::take(&mut contended) {
-                            true => 2,
-                            false => next_random(&mut rng) % 7,
+                        let choice = if std::mem::take(&mut contended) {
+                            2
+                        } else {
+                            next_random(&mut rng) % 7
                         };
                         history.run_op(&store, choice).await?;
                     }

@@ -104,8 +104,10 @@ async fn rewrap_fails_if_object_was_overwritten() {
 /// envelope.
 #[tokio::test(start_paused = true)]
 async fn upload_rewrap_recovers_interrupted_completion() {
-    let (fixture, key) = (Fixture::new(2, 2), key("k"));
-    let (old, new) = (envelope(1, 1), envelope(1, 2));
+    let fixture = Fixture::new(2, 2);
+    let key = key("k");
+    let old = envelope(1, 1);
+    let new = envelope(1, 2);
     let store = fixture.store(1);
     let upload = NewUpload {
         metadata: ObjectMetadata {
@@ -157,7 +159,8 @@ async fn mac_covers_version_id_size_and_segments() {
     );
     put(&store, Versioning::Enabled, &envelope).await;
     let found = store.find(bucket(), &key("k"), None).await.unwrap();
-    let (header, segment) = (found.header, found.metadata.extents[0].to_segment());
+    let header = found.header;
+    let segment = found.metadata.extents[0].to_segment();
     let verifies = |header: RecordHeader, segments: &[EncryptedPart]| {
         let mac = found.metadata.version_mac.unwrap();
         VersionMac::new(&ROOT)

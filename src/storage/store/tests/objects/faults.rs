@@ -60,7 +60,8 @@ async fn committed_objects_are_readable_with_any_m_drives_offline() {
 
 #[tokio::test(start_paused = true)]
 async fn flushed_watermarks_allow_reads_without_write_quorum() {
-    let (fixture, bytes) = (Fixture::new(2, 2), content(4 << 10, 1));
+    let fixture = Fixture::new(2, 2);
+    let bytes = content(4 << 10, 1);
     let store = fixture.store(1);
     put(&store, "k", &bytes).await;
     store.flush_watermarks();
@@ -144,7 +145,9 @@ async fn heal_yields_to_client_when_drive_stalls() {
 #[tokio::test(start_paused = true)]
 async fn heal_finishes_a_long_history_while_clients_keep_writing() {
     let fixture = Fixture::new(2, 2);
-    let (store, name, bytes) = (fixture.store(1), key("k"), content(200 << 10, 1));
+    let store = fixture.store(1);
+    let name = key("k");
+    let bytes = content(200 << 10, 1);
     let mut params = put_params(bytes.len());
     params.versioning = Versioning::Enabled;
     for _ in 0..60 {
@@ -204,7 +207,8 @@ async fn stalled_drive_is_dropped_from_upload() {
 async fn corrupt_interrupted_write_does_not_hide_previous_version() {
     for size in [4 << 10, 200 << 10] {
         let fixture = Fixture::new(3, 1);
-        let (store, old) = (fixture.store(1), content(size, 1));
+        let store = fixture.store(1);
+        let old = content(size, 1);
         put(&store, "k", &old).await;
         quiesce().await;
         fixture.drives[3].inject_fault(Fault::LateCommits);
@@ -215,7 +219,8 @@ async fn corrupt_interrupted_write_does_not_hide_previous_version() {
             }
             store.observe_remote_grant(slot_of("k"), Epoch::new(0, 2));
         };
-        let (request, new) = (put_params(size), content(size, 2));
+        let request = put_params(size);
+        let new = content(size, 2);
         let (partial, ()) = tokio::join!(try_put(&store, "k", &request, &new), end_lease);
         assert!(matches!(partial, Err(Error::Unavailable(_))), "{partial:?}");
         let header = headers(&fixture.drives[0], "k").await[0];
@@ -363,7 +368,8 @@ async fn client_disconnect_during_body_keeps_old_version() {
         let store = Fixture::new(2, 2).store(1);
         put(&store, "k", b"old").await;
         let bytes = content(3 << 20, 6);
-        let (put, name) = (put_params(bytes.len()), key("k"));
+        let put = put_params(bytes.len());
+        let name = key("k");
         let mut body = ChunkedBody::stalling(&bytes, stall_after);
         let writing = store.put(bucket(), &name, &put, &mut body);
         let limit = std::time::Duration::from_secs(1);
@@ -382,12 +388,14 @@ async fn slow_uploads_do_not_block_other_writes() {
     let bytes = Arc::new(content(1_200_000, 6));
     let mut slow = tokio::task::JoinSet::new();
     for number in 0..60 {
-        let (store, bytes) = (Arc::clone(&store), Arc::clone(&bytes));
+        let store = Arc::clone(&store);
+        let bytes = Arc::clone(&bytes);
         slow.spawn(async move {
             // One of them has a second block.
             let bytes = &bytes[..if number == 0 { bytes.len() } else { 300_000 }];
             let mut body = ChunkedBody::slow(bytes, std::time::Duration::from_secs(3));
-            let (put, key) = (put_params(bytes.len()), key(&format!("slow{number}")));
+            let put = put_params(bytes.len());
+            let key = key(&format!("slow{number}"));
             store.put(bucket(), &key, &put, &mut body).await.unwrap();
         });
     }
@@ -407,7 +415,8 @@ async fn commit_continues_after_client_disconnects() {
     fixture.drives[1..]
         .iter()
         .for_each(|drive| drive.inject_fault(Fault::Stall));
-    let (put, name) = (put_params(3), key("k"));
+    let put = put_params(3);
+    let name = key("k");
     let mut body = ChunkedBody::new(b"new", 3);
     {
         let mut writing = Box::pin(store.put(bucket(), &name, &put, &mut body));
@@ -460,10 +469,12 @@ async fn commit_rebuilds_shard_files_needed_for_quorum() {
         let fixture = Fixture::new(data, parity);
         let store = fixture.store(1);
         put(&store, "k", b"old").await;
-        let (last, replaced) = (fixture.drives.last().unwrap(), &fixture.drives[1]);
+        let last = fixture.drives.last().unwrap();
+        let replaced = &fixture.drives[1];
         last.inject_fault(Fault::Full);
         replaced.inject_fault(Fault::LateCommits);
-        let (task_store, bytes) = (store.clone(), content(200 << 10, 1));
+        let task_store = store.clone();
+        let bytes = content(200 << 10, 1);
         let writing = tokio::spawn(async move {
             let put = put_params(bytes.len());
             try_put(&task_store, "k", &put, &bytes).await
@@ -580,7 +591,8 @@ async fn power_cut_keeps_acknowledged_writes_and_reads_stay_monotonic() {
         unfinished: Vec::new(),
     });
     for round in 0..40u64 {
-        let (keep, change) = (format!("keep{round}"), format!("change{}", round % 3));
+        let keep = format!("keep{round}");
+        let change = format!("change{}", round % 3);
         let model = &mut changes[usize::try_from(round % 3).unwrap()];
         let size = |round: u64| [100, 200 << 10][usize::from(!round.is_multiple_of(2))];
         put(&store, &keep, &content(size(round), round)).await;
@@ -591,7 +603,9 @@ async fn power_cut_keeps_acknowledged_writes_and_reads_stay_monotonic() {
             .iter()
             .for_each(|drive| drive.inject_fault(Fault::Stall));
         let new = content(size(round), 1_000 + round);
-        let (task_store, task_key, task_new) = (store.clone(), change.clone(), new.clone());
+        let task_store = store.clone();
+        let task_key = change.clone();
+        let task_new = new.clone();
         let writing = tokio::spawn(async move {
             let params = put_params(task_new.len());
             try_put(&task_store, &task_key, &params, &task_new).await

@@ -12,7 +12,8 @@ use crate::fixture::{
 async fn fenced_leaseholder_cannot_change_key() {
     for size in [3, 200 << 10] {
         let fixture = Fixture::new(2, 2);
-        let (older, newer) = (fixture.store(1), fixture.store(2));
+        let older = fixture.store(1);
+        let newer = fixture.store(2);
         put(&older, "k", &content(size, 1)).await;
         // The newer leaseholder's recovery read raises the fence.
         let conflict = put_if_absent(&newer, "k", &content(size, 2)).await;
@@ -52,7 +53,8 @@ async fn fenced_leaseholder_cannot_change_key() {
 #[tokio::test(start_paused = true)]
 async fn fenced_leaseholder_does_not_evaluate_preconditions() {
     let fixture = Fixture::new(2, 1);
-    let (older, newer) = (fixture.store(1), fixture.store(2));
+    let older = fixture.store(1);
+    let newer = fixture.store(2);
     put(&older, "k", b"x").await;
     assert_eq!(
         put_if_absent(&older, "k", b"y").await,
@@ -73,19 +75,23 @@ async fn late_commit_from_old_leaseholder_never_makes_second_winner() {
     for stalled in 0..16usize {
         for late in 0..4 {
             let fixture = Fixture::new(2, 2);
-            let (older, newer) = (fixture.store(1), fixture.store(2));
+            let older = fixture.store(1);
+            let newer = fixture.store(2);
             for (drive_index, drive) in fixture.drives.iter().enumerate() {
                 if stalled >> drive_index & 1 == 1 {
                     drive.inject_fault(Fault::Stall);
                 }
             }
-            let (first, second) = (content(20, 1), content(20, 2));
-            let (task_store, task_bytes) = (older.clone(), first.clone());
+            let first = content(20, 1);
+            let second = content(20, 2);
+            let task_store = older.clone();
+            let task_bytes = first.clone();
             let one =
                 tokio::spawn(async move { put_if_absent(&task_store, "k", &task_bytes).await });
             tokio::time::sleep(std::time::Duration::from_millis(300)).await;
             fixture.drives[late].clear_fault(Fault::Stall);
-            let (task_store, task_bytes) = (newer.clone(), second.clone());
+            let task_store = newer.clone();
+            let task_bytes = second.clone();
             let two =
                 tokio::spawn(async move { put_if_absent(&task_store, "k", &task_bytes).await });
             tokio::time::sleep(std::time::Duration::from_millis(300)).await;
@@ -93,7 +99,8 @@ async fn late_commit_from_old_leaseholder_never_makes_second_winner() {
                 .drives
                 .iter()
                 .for_each(|drive| drive.clear_fault(Fault::Stall));
-            let (one, two) = (one.await.unwrap(), two.await.unwrap());
+            let one = one.await.unwrap();
+            let two = two.await.unwrap();
             assert!(
                 one.is_err() || two.is_err(),
                 "{stalled:b} {late}: two winners"
@@ -112,7 +119,8 @@ async fn late_commit_from_old_leaseholder_never_makes_second_winner() {
 #[tokio::test(start_paused = true)]
 async fn new_grant_restores_lease_of_fenced_process() {
     let fixture = Fixture::new(2, 2);
-    let (one, other) = (fixture.store(1), fixture.store(2));
+    let one = fixture.store(1);
+    let other = fixture.store(2);
     put(&one, "k", b"1").await;
     put(&other, "k", b"2").await;
     assert!(try_put(&one, "k", &put_params(1), b"3").await.is_err());
@@ -130,9 +138,11 @@ async fn recovered_record_is_not_replaced_by_intermediate_lease() {
     for size in [20, 100 << 10] {
         let fixture = Fixture::new(1, 2);
         let pause = || tokio::time::sleep(std::time::Duration::from_millis(300));
-        let (first, second) = (content(size, 1), content(size, 2));
+        let first = content(size, 1);
+        let second = content(size, 2);
         let try_new = |epoch: u64, bytes: &[u8]| {
-            let (store, bytes) = (fixture.store(epoch), bytes.to_vec());
+            let store = fixture.store(epoch);
+            let bytes = bytes.to_vec();
             tokio::spawn(async move { put_if_absent(&store, "k", &bytes).await })
         };
         // The first leaseholder's put reaches one drive, and the second leaseholder misses it.
@@ -179,7 +189,8 @@ fn recovery_under_old_sequence_number_is_caught() {
 #[tokio::test(start_paused = true)]
 async fn decision_is_not_reused_under_next_lease() {
     let fixture = Fixture::new(2, 2);
-    let (one, other) = (fixture.store(1), fixture.store(2));
+    let one = fixture.store(1);
+    let other = fixture.store(2);
     fixture
         .drives
         .iter()

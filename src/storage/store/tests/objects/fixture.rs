@@ -373,7 +373,8 @@ pub(crate) fn fail_other_drive<'r>(
     fixture: &'r Fixture,
     excluded: &[&MemoryDrive],
 ) -> &'r MemoryDrive {
-    let is_other = |drive: &&MemoryDrive| !excluded.iter().any(|it| std::ptr::eq(*it, *drive));
+    let is_other =
+        |drive: &&MemoryDrive| !excluded.iter().any(|other| std::ptr::eq(*other, *drive));
     let other = fixture.drives.iter().find(is_other).unwrap();
     other.inject_fault(Fault::Offline);
     other

@@ -102,7 +102,7 @@ async fn listed_names(store: &Store, prefix: &str, delimiter: Option<&str>) -> V
     page.unwrap()
         .entries
         .iter()
-        .map(|it| it.name().to_owned())
+        .map(|entry| entry.name().to_owned())
         .collect()
 }
 
@@ -124,7 +124,10 @@ async fn order_matches_the_source_for_every_arrival_order_and_after_deletions() 
         for newest in (0..4).rev() {
             // Drives stop reading at a version only once it is marked as committed.
             for _ in ["unmarked", "marked"] {
-                let expected: Vec<_> = (0..=newest).rev().map(|it| version(it).id).collect();
+                let expected: Vec<_> = (0..=newest)
+                    .rev()
+                    .map(|number| version(number).id)
+                    .collect();
                 assert_eq!(ids(&store, name, None).await, expected, "{name}");
                 assert_eq!(ids(&store, name, Some(expected[0])).await, expected[1..]);
                 let body = (newest != MARKER).then(|| vec![newest]);
@@ -234,8 +237,10 @@ async fn id_that_a_local_write_may_get_cannot_be_imported() {
 
 #[tokio::test(start_paused = true)]
 async fn deployments_issue_different_ids_and_accept_their_own_back() {
-    let (fixture, other) = (Fixture::new(2, 2), Fixture::new(2, 2));
-    let (store, deployment) = (start(&fixture), DeploymentId::from_bytes([8; 16]));
+    let fixture = Fixture::new(2, 2);
+    let other = Fixture::new(2, 2);
+    let store = start(&fixture);
+    let deployment = DeploymentId::from_bytes([8; 16]);
     let sets = vec![SetConfig {
         deployment,
         ..other.set_config(0)
@@ -279,7 +284,8 @@ async fn deployments_issue_different_ids_and_accept_their_own_back() {
 
 #[tokio::test(start_paused = true)]
 async fn interrupted_import_does_not_appear_after_its_removal() {
-    let (fixture, donor) = (Fixture::new(2, 2), Fixture::new(2, 2));
+    let fixture = Fixture::new(2, 2);
+    let donor = Fixture::new(2, 2);
     let store = start(&fixture);
     // Only one drive receives the marker before the lease moves.
     import_marker(&start(&donor), "k", version(1)).await;
@@ -420,7 +426,9 @@ async fn later_change_wins_in_any_order_except_against_compliance_retention() {
 
 #[tokio::test(start_paused = true)]
 async fn local_change_is_later_than_a_change_from_a_fast_clock() {
-    let (store, name, id) = (start(&Fixture::new(2, 2)), key("k"), version(1).id);
+    let store = start(&Fixture::new(2, 2));
+    let name = key("k");
+    let id = version(1).id;
     import(&store, "k", version(1), b"x").await.unwrap();
     let merge = || store.merge_metadata(bucket(), &name, id, change("remote", None, 99), None);
     merge().await.unwrap();

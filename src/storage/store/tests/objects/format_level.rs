@@ -61,7 +61,8 @@ async fn put_newer(fixture: &Fixture, level: FormatLevel, size: usize) -> Result
     };
     let store = fixture.store_with(1, services);
     let mut body = NewerBody(content(size, 1).into());
-    let (key, params) = (key("k"), put_params(size));
+    let key = key("k");
+    let params = put_params(size);
     let result = store.put(bucket(), &key, &params, &mut body).await;
     quiesce().await;
     result.map(drop).map_err(|WriteError::Store(error)| error)
@@ -79,7 +80,9 @@ async fn record_above_cluster_level_reaches_no_drive() {
 async fn too_new_version_is_listed_but_not_served_changed_or_reported_lost() {
     let too_new = Some(Error::Unavailable(Cause::RecordTooNew));
     for size in [99, 200 << 10] {
-        let (fixture, other_pool, key) = (Fixture::new(2, 2), Fixture::new(2, 1), key("k"));
+        let fixture = Fixture::new(2, 2);
+        let other_pool = Fixture::new(2, 1);
+        let key = key("k");
         put_newer(&fixture, FormatLevel(u8::MAX), size)
             .await
             .unwrap();

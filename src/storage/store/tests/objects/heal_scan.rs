@@ -300,7 +300,8 @@ async fn unavailable_part_blocks_rebuild() {
 #[tokio::test(start_paused = true)]
 async fn part_that_reaches_a_drive_just_after_its_abort_needs_no_scan() {
     let fixture = Fixture::new(2, 2);
-    let (store, slow) = (fixture.store(1), &fixture.drives[3]);
+    let store = fixture.store(1);
+    let slow = &fixture.drives[3];
     let id = create(&store, "k").await.unwrap();
     slow.inject_fault(Fault::LateCommits);
     part(&store, "k", id, 1, &content(300 << 10, 1)).await;
@@ -444,7 +445,8 @@ async fn record_on_single_drive_is_discarded_and_never_visible() {
 #[tokio::test(start_paused = true)]
 async fn scan_fences_earlier_leaseholders_on_all_drives() {
     let fixture = Fixture::new(2, 2);
-    let (older, newer) = (fixture.store(1), fixture.store(2));
+    let older = fixture.store(1);
+    let newer = fixture.store(2);
     assert!(run_scan(&newer, HealDepth::Records).await.is_healed());
     for name in ["a", "b", "c"] {
         assert!(try_put(&older, name, &put_params(1), b"x").await.is_err());
@@ -651,7 +653,9 @@ async fn scrub_resumes_from_position() {
     for number in 0..100 {
         put(&store, &format!("{number}"), b"x").await;
     }
-    let (mut position, mut seen, mut steps) = (Vec::new(), 0, 0);
+    let mut position = Vec::new();
+    let mut seen = 0;
+    let mut steps = 0;
     loop {
         let mut scan = store.healer().scan(HealDepth::Shards, Some(&position));
         let more = scan.step().await;

@@ -29,7 +29,8 @@ async fn store_with_bad_shard(fixture: &Fixture) -> Arc<Store> {
 #[test]
 fn client_overtakes_heal_on_slow_drive() {
     in_paused_time(async {
-        let (fixture, name) = (Fixture::new(2, 2), key("k"));
+        let fixture = Fixture::new(2, 2);
+        let name = key("k");
         let store = store_with_bad_shard(&fixture).await;
         fixture.drives[1].inject_fault(Fault::LateCommits);
         let client = async {

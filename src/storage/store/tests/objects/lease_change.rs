@@ -152,7 +152,8 @@ struct Case {
 
 impl Case {
     fn new() -> Self {
-        let (fixture, hook) = (Fixture::new(2, 2), HookSlot::default());
+        let fixture = Fixture::new(2, 2);
+        let hook = HookSlot::default();
         let hooked =
             |drive: &MemoryDrive| Arc::new(HookedDrive::new(drive, &hook)) as Arc<dyn Drive>;
         let config = SetConfig {
@@ -179,7 +180,8 @@ impl Case {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (store, action) = (Arc::clone(&self.store), action(Arc::clone(&self.other)));
+        let store = Arc::clone(&self.store);
+        let action = action(Arc::clone(&self.other));
         let event = async move {
             action.await;
             grant(&store, 3);
@@ -291,7 +293,8 @@ async fn completion_fails_when_lease_changes_after_read() {
 /// lacks the object, and the read would return 404.
 #[tokio::test(start_paused = true)]
 async fn response_from_rebuilding_drive_does_not_count_after_rebuild_ends() {
-    let (fixture, hook) = (Fixture::new(2, 2), HookSlot::default());
+    let fixture = Fixture::new(2, 2);
+    let hook = HookSlot::default();
     let store = fixture.store(1);
     fixture.drives[3].inject_fault(Fault::Offline);
     put(&store, "k", b"x").await;

@@ -52,7 +52,8 @@ async fn move_lease(network: Arc<Network>, slot: Slot, first: u64, mut rng: u64)
                 1 => 20_000,
                 _ => 80_000,
             };
-            let (network, delay) = (Arc::clone(&network), random_delay(&mut rng, delay));
+            let network = Arc::clone(&network);
+            let delay = random_delay(&mut rng, delay);
             tokio::spawn(async move {
                 sleep(delay).await;
                 network.apply_grant(node, slot, leaseholder, epoch);
@@ -77,7 +78,8 @@ impl Cluster {
             TIMEOUTS,
             DamagePolicy::Never,
         ));
-        let (slot, epoch) = (slot_of(&history.key), number * 16 + 1);
+        let slot = slot_of(&history.key);
+        let epoch = number * 16 + 1;
         let network = Network::new();
         let join = |node: usize| {
             let seed = number * 64 + node as u64 * 8;
@@ -105,7 +107,8 @@ async fn stale_leaseholder_round(
     mutant: Option<Mutant>,
 ) -> Result<(), String> {
     let cluster = Cluster::new(harness, number, mutant);
-    let (history, stores) = (&cluster.history, &cluster.stores);
+    let history = &cluster.history;
+    let stores = &cluster.stores;
     history.write_initial(&stores[0]).await;
     for node in 1..NODES {
         cluster
@@ -145,7 +148,8 @@ async fn round(harness: &Harness, number: u64, mutant: Option<Mutant>) -> Result
     ));
     let mut clients = JoinSet::new();
     for client in 0..CLIENTS {
-        let (store, history) = (Arc::clone(&stores[client % NODES]), Arc::clone(&history));
+        let store = Arc::clone(&stores[client % NODES]);
+        let history = Arc::clone(&history);
         let mut rng = next_random(&mut rng) | 1;
         clients.spawn(async move {
             for _ in 0..5 {

@@ -45,7 +45,8 @@ async fn lookup_queries_local_drives_and_fewest_other_nodes_once() {
     let (fixture, store) = cluster();
     for (size, remote) in [(4096, 1), (100_000, 2), (200_000, 1)] {
         for number in 0..8 {
-            let (name, bytes) = (format!("{size}-{number}"), content(size, number));
+            let name = format!("{size}-{number}");
+            let bytes = content(size, number);
             put(&store, &name, &bytes).await;
             quiesce().await;
             let lookup = async { assert!(get(&store, &name).await.unwrap() == bytes) };
@@ -67,7 +68,8 @@ async fn single_node_reads_each_inline_shard_once_and_keeps_its_geometry() {
         nodes: vec![NodeId::new(0); 16],
         ..Fixture::new(12, 4)
     };
-    let (store, bytes) = (fixture.store_with(1, on_first_node()), content(4096, 1));
+    let store = fixture.store_with(1, on_first_node());
+    let bytes = content(4096, 1);
     put(&store, "k", &bytes).await;
     quiesce().await;
     let lookup = async { assert!(get(&store, "k").await.unwrap() == bytes) };
@@ -77,8 +79,9 @@ async fn single_node_reads_each_inline_shard_once_and_keeps_its_geometry() {
 
 #[tokio::test(start_paused = true)]
 async fn tiny_object_is_readable_while_any_node_is_offline_or_stalled() {
-    for (lost, fault) in (0..4).flat_map(|it| [(it, Fault::Offline), (it, Fault::Stall)]) {
-        let ((fixture, store), bytes) = (cluster(), content(4096, 1));
+    for (lost, fault) in (0..4).flat_map(|lost| [(lost, Fault::Offline), (lost, Fault::Stall)]) {
+        let (fixture, store) = cluster();
+        let bytes = content(4096, 1);
         put(&store, "k", &bytes).await;
         node(&fixture, lost).for_each(|drive| drive.inject_fault(fault));
         assert!(get(&store, "k").await.unwrap() == bytes, "{lost} {fault:?}");
@@ -87,7 +90,8 @@ async fn tiny_object_is_readable_while_any_node_is_offline_or_stalled() {
 
 #[tokio::test(start_paused = true)]
 async fn tiny_object_acknowledged_without_one_node_survives_loss_of_another() {
-    let ((fixture, store), bytes) = (cluster(), content(4096, 1));
+    let (fixture, store) = cluster();
+    let bytes = content(4096, 1);
     node(&fixture, 1).for_each(|drive| drive.inject_fault(Fault::LateCommits));
     put(&store, "k", &bytes).await;
     drop(store);
@@ -111,7 +115,8 @@ async fn stale_local_drives_do_not_decide_a_lookup() {
 
 #[tokio::test(start_paused = true)]
 async fn download_reads_three_stripes_per_remote_request() {
-    let ((fixture, store), bytes) = (cluster(), content((9 << 20) + 5, 1));
+    let (fixture, store) = cluster();
+    let bytes = content((9 << 20) + 5, 1);
     put(&store, "k", &bytes).await;
     let reads = |index| -> u64 {
         let counts = node(&fixture, index).map(MemoryDrive::shard_read_count);
@@ -135,7 +140,8 @@ async fn download_reads_three_stripes_per_remote_request() {
 
 #[tokio::test(start_paused = true)]
 async fn download_with_read_ahead_bypasses_faults() {
-    let ((fixture, store), bytes) = (cluster(), content(7 << 20, 1));
+    let (fixture, store) = cluster();
+    let bytes = content(7 << 20, 1);
     put(&store, "k", &bytes).await;
     quiesce().await;
     for fault in [Fault::Offline, Fault::ReadError, Fault::Stall] {
@@ -152,7 +158,8 @@ async fn download_with_read_ahead_bypasses_faults() {
 
 #[tokio::test(start_paused = true)]
 async fn download_does_not_reuse_errors_from_an_earlier_outage() {
-    let ((fixture, store), bytes) = (cluster(), content(12 << 20, 1));
+    let (fixture, store) = cluster();
+    let bytes = content(12 << 20, 1);
     put(&store, "k", &bytes).await;
     quiesce().await;
     for pause_after in 1..8 {
@@ -174,9 +181,10 @@ async fn download_does_not_reuse_errors_from_an_earlier_outage() {
 async fn stalled_node_delays_one_lookup_once() {
     for (size, stalled) in [4096, 100_000]
         .into_iter()
-        .flat_map(|it| [(it, 1), (it, 2), (it, 3)])
+        .flat_map(|size| [(size, 1), (size, 2), (size, 3)])
     {
-        let ((fixture, store), bytes) = (cluster(), content(size, 1));
+        let (fixture, store) = cluster();
+        let bytes = content(size, 1);
         put(&store, "k", &bytes).await;
         quiesce().await;
         node(&fixture, stalled).for_each(|drive| drive.inject_fault(Fault::Stall));

@@ -24,7 +24,8 @@ pub(crate) async fn scan_after_restart(
     let store = fixture.store(epoch);
     let mut scan = store.healer().scan(HealDepth::Records, None);
     while scan.step().await {}
-    let (stats, verified) = (scan.stats(), scan.verified_drives().len());
+    let stats = scan.stats();
+    let verified = scan.verified_drives().len();
     drop(scan);
     (store, stats, verified)
 }
@@ -32,7 +33,8 @@ pub(crate) async fn scan_after_restart(
 /// Copies the key's newest record and inline frames from `from` to `to`, under a later sequence
 /// number that is not marked committed.
 async fn inject_interrupted_write(from: &[MemoryDrive], to: &[MemoryDrive]) {
-    let (slot, epoch) = (slot_of("k"), Epoch::new(0, 1));
+    let slot = slot_of("k");
+    let epoch = Epoch::new(0, 1);
     for (from, to) in from.iter().zip(to) {
         let records = from.read_records(RecordsRequest {
             raise_fence: None,
@@ -86,7 +88,8 @@ async fn lost_version_stays_lost_and_does_not_block_rebuild() {
 #[tokio::test(start_paused = true)]
 async fn an_undecidable_write_becomes_a_lost_version_after_drives_are_replaced() {
     for replaces in [false, true] {
-        let (fixture, other) = (Fixture::new(3, 1), Fixture::new(3, 1));
+        let fixture = Fixture::new(3, 1);
+        let other = Fixture::new(3, 1);
         if replaces {
             put(&fixture.store(1), "k", b"older").await;
         }

@@ -73,9 +73,10 @@ impl Network {
         let Some(store) = self.store(node) else {
             return;
         };
-        match leaseholder == node {
-            true => store.grant(slot, Epoch::new(0, epoch)),
-            false => store.observe_remote_grant(slot, Epoch::new(0, epoch)),
+        if leaseholder == node {
+            store.grant(slot, Epoch::new(0, epoch));
+        } else {
+            store.observe_remote_grant(slot, Epoch::new(0, epoch));
         }
     }
 
@@ -89,7 +90,8 @@ impl Network {
         node: usize,
         request: ForwardRequest,
     ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
-        let (store, outcome) = (self.store(node), (self.outcomes.lock())());
+        let store = self.store(node);
+        let outcome = (self.outcomes.lock())();
         Box::pin(async move {
             let store = store.filter(|_| outcome != RequestOutcome::Rejected);
             let store = store.ok_or_else(|| ForwardError::NotExecuted("refused".into()))?;
@@ -119,9 +121,10 @@ impl ForwardTransport for NodeTransport {
         request: ForwardRequest,
     ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
         let (_, leaseholder) = self.network.leases.lock()[&(self.node, slot)];
-        match leaseholder == self.node {
-            true => Box::pin(async { Err(ForwardError::NotExecuted("not taken over yet".into())) }),
-            false => self.network.deliver(leaseholder, request),
+        if leaseholder == self.node {
+            Box::pin(async { Err(ForwardError::NotExecuted("not taken over yet".into())) })
+        } else {
+            self.network.deliver(leaseholder, request)
         }
     }
 

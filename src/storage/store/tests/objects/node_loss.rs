@@ -39,7 +39,9 @@ async fn parity(store: &Store, name: &str) -> usize {
 /// Interrupts an overwrite that has reached `reached` drives, loses the first node, and returns
 /// whether the key is still usable.
 async fn survives_interrupted_overwrite(size: usize, reached: usize) -> bool {
-    let (fixture, old, new) = (cluster(4), content(size, 1), content(size, 2));
+    let fixture = cluster(4);
+    let old = content(size, 1);
+    let new = content(size, 2);
     let store = fixture.store(1);
     put(&store, "k", &old).await;
     quiesce().await;
@@ -140,7 +142,8 @@ async fn stalled_drive_delays_one_write_and_is_used_again_after_it_recovers() {
 #[tokio::test(start_paused = true)]
 async fn write_succeeds_when_one_drive_fills_up_during_the_commit() {
     let fixture = cluster(4);
-    let (store, request) = (fixture.store(1), put_params(5));
+    let store = fixture.store(1);
+    let request = put_params(5);
     fixture.drives[7].inject_fault(Fault::LateCommits);
     let fill = async {
         sleep(Duration::from_millis(10)).await;
@@ -154,8 +157,10 @@ async fn write_succeeds_when_one_drive_fills_up_during_the_commit() {
 
 #[tokio::test(start_paused = true)]
 async fn tag_update_during_an_outage_keeps_the_shard_files_and_survives_another_node() {
-    let (fixture, bytes) = (cluster(4), content(SIZES[1], 1));
-    let (store, name) = (fixture.store(1), key("k"));
+    let fixture = cluster(4);
+    let bytes = content(SIZES[1], 1);
+    let store = fixture.store(1);
+    let name = key("k");
     let tags = vec![("team".to_owned(), "blue".to_owned())];
     put(&store, "k", &bytes).await;
     quiesce().await;

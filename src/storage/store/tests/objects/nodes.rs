@@ -37,7 +37,8 @@ impl Nodes {
     }
 
     pub(crate) fn with_queue_rules(data: u8, parity: u8, rules: &[Arc<dyn QueueRules>]) -> Self {
-        let (fixture, network) = (Fixture::new(data, parity), Network::new());
+        let fixture = Fixture::new(data, parity);
+        let network = Network::new();
         let stores: Vec<_> = (0..NODES)
             .map(|node| {
                 fixture.store_without_leases(StoreServices {
@@ -83,7 +84,10 @@ impl Nodes {
 /// Pairs each node with the next one, cyclically.
 fn pairs(stores: &[Arc<Store>]) -> impl Iterator<Item = (&Store, &Store)> {
     let next = stores.iter().cycle().skip(1);
-    stores.iter().zip(next).map(|(one, next)| (&**one, &**next))
+    stores
+        .iter()
+        .zip(next)
+        .map(|(store, next)| (&**store, &**next))
 }
 
 #[tokio::test(start_paused = true)]
@@ -175,7 +179,8 @@ async fn multipart_upload_continues_through_any_node() {
         let written = complete(three, name, id, selected.clone()).await.unwrap();
         let expected = [content(300 << 10, 1), content(70, 2)].concat();
         assert!(get(two, name).await == Ok(expected));
-        let (key, now) = (key(name), crate::uploads::now());
+        let key = key(name);
+        let now = crate::uploads::now();
         let again = two
             .multipart()
             .find_completed(bucket(), &key, id, written.etag, now)
@@ -289,7 +294,8 @@ async fn requests_are_rerouted_when_lease_is_lost_or_gained() {
     let nodes = Nodes::new(2, 2);
     let slot = slot_of("a");
     let owner = slot.index() % NODES;
-    let (leaseholder, next) = (&nodes.stores[owner], (owner + 1) % NODES);
+    let leaseholder = &nodes.stores[owner];
+    let next = (owner + 1) % NODES;
     put(leaseholder, "a", b"1").await;
     // The drives learn of the new leaseholder before the old one does.
     (0..NODES).for_each(|node| nodes.network.set_route(node, slot, next, 2));
@@ -477,7 +483,8 @@ async fn rebuild_requires_heal_scans_of_all_nodes() {
     quiesce().await;
     nodes.fixture.drives[1].wipe();
     nodes.fixture.drives[1].inject_fault(Fault::Rebuilding);
-    let (mut keys, mut repaired) = (0, 0);
+    let mut keys = 0;
+    let mut repaired = 0;
     for store in &nodes.stores {
         assert!(store.healer().verified_drives().await.is_empty());
         let stats = run_scan(store, HealDepth::Records).await;
@@ -540,7 +547,8 @@ async fn drain_waits_for_writes_on_all_nodes() {
     let writing = tokio::spawn(async move {
         let _guard = store.start_bucket_write(bucket());
         let mut body = ChunkedBody::stalling(&[7; 300_000], 100_000);
-        let (key, put) = (key("a"), put_params(300_000));
+        let key = key("a");
+        let put = put_params(300_000);
         let put = store.put(bucket(), &key, &put, &mut body);
         tokio::time::timeout(Duration::from_secs(5), put)
             .await

@@ -61,7 +61,8 @@ impl Cluster {
     /// Simulates the restore of a backup that predates object lock.
     fn lose_lock(&self, versioning: Versioning) {
         let mut conditions = self.0.lock();
-        (conditions.versioning, conditions.lock) = (versioning, None);
+        conditions.versioning = versioning;
+        conditions.lock = None;
         conditions.is_restored = true;
     }
 }

@@ -76,7 +76,8 @@ fn key_names(count: usize) -> Vec<String> {
 async fn keys_are_stored_in_their_slots_pool() {
     let pools = Pools::new();
     let store = pools.store(1);
-    let (owners, all) = (slot_pools(), key_names(100));
+    let owners = slot_pools();
+    let all = key_names(100);
     let mut in_sets = [0; 3];
     for (name, size) in all.iter().zip(SIZES.into_iter().cycle()) {
         put(&store, name, &content(size, 1)).await;
@@ -267,7 +268,8 @@ async fn offline_pool_does_not_affect_keys_in_other_pools() {
 
 #[tokio::test(start_paused = true)]
 async fn all_nodes_resolve_key_to_same_pool() {
-    let (pools, network) = (Pools::new(), Network::new());
+    let pools = Pools::new();
+    let network = Network::new();
     let stores: Vec<_> = (0..2)
         .map(|node| pools.store_without_leases(network.transport(node)))
         .collect();
@@ -276,7 +278,8 @@ async fn all_nodes_resolve_key_to_same_pool() {
         (0..2).for_each(|node| network.apply_grant(node, slot, slot.index() / 2 % 2, 1));
     }
     for (number, name) in key_names(24).iter().enumerate() {
-        let (one, other) = (&stores[number % 2], &stores[(number + 1) % 2]);
+        let one = &stores[number % 2];
+        let other = &stores[(number + 1) % 2];
         let size = SIZES[number % 4];
         put(one, name, &content(size, 1)).await;
         assert!(get(other, name).await == Ok(content(size, 1)));
@@ -294,7 +297,8 @@ async fn all_nodes_resolve_key_to_same_pool() {
 /// Shard files that were staged in the wrong pool cannot be committed.
 #[tokio::test(start_paused = true)]
 async fn leaseholder_accepts_only_inline_writes_staged_for_wrong_pool() {
-    let (pools, network) = (Pools::new(), Network::new());
+    let pools = Pools::new();
+    let network = Network::new();
     let stores: Vec<_> = (0..2)
         .map(|node| pools.store_without_leases(network.transport(node)))
         .collect();
@@ -339,7 +343,8 @@ async fn unused_offline_pool_blocks_nothing() {
 /// Messages must identify sets by their global ID and not by a local index.
 #[tokio::test(start_paused = true)]
 async fn nodes_with_different_pools_agree_on_set_ids() {
-    let (pools, network) = (Pools::new(), Network::new());
+    let pools = Pools::new();
+    let network = Network::new();
     let [_, two, three] = &pools.0;
     let sets = vec![two.set_config(1), three.set_config(1)];
     let partial = Store::new(deployment(), sets, with_transport(network.transport(1)));
@@ -359,7 +364,8 @@ async fn nodes_with_different_pools_agree_on_set_ids() {
         (0..2).for_each(|node| network.apply_grant(node, slot, slot.index() % 2, 1));
     }
     for (number, name) in key_names(24).iter().enumerate() {
-        let (one, other) = (&stores[number % 2], &stores[(number + 1) % 2]);
+        let one = &stores[number % 2];
+        let other = &stores[(number + 1) % 2];
         let bytes = content(SIZES[number % 4], 1);
         put(one, name, &bytes).await;
         assert!(get(other, name).await == Ok(bytes), "{name}");

@@ -84,7 +84,9 @@ impl Target {
 
     fn stats(&self, store: &Store) -> TargetStats {
         let mut stats = store.queue().stats().into_iter();
-        stats.find(|it| it.target == self.id).unwrap_or_default()
+        stats
+            .find(|stats| stats.target == self.id)
+            .unwrap_or_default()
     }
 }
 
@@ -100,7 +102,9 @@ impl QueueRules for Target {
     fn entries_for(&self, change: &Change<'_>) -> Vec<NewEntry> {
         *self.current.lock() = Some(change.current.clone());
         let size = change.removed.unwrap_or(change.header).size;
-        let (kind, key, principal) = (change.kind, change.key, &change.context.principal);
+        let kind = change.kind;
+        let key = change.key;
+        let principal = &change.context.principal;
         let event = format!("{kind:?} {key} {size} {principal}");
         // Padded, so that a few hundred entries exceed the cache.
         let width = if key.starts_with("big") { 60_000 } else { 0 };
@@ -206,7 +210,8 @@ fn start(fixture: &Fixture, epoch: u64, targets: &[&Arc<Target>]) -> Process {
 }
 
 fn run_queue(store: Arc<Store>, targets: &[&Arc<Target>]) -> Process {
-    let (queue, mut task) = (store.queue(), JoinSet::new());
+    let queue = store.queue();
+    let mut task = JoinSet::new();
     for target in targets {
         queue.set_consumer(target.id, Some(Arc::clone(target) as _));
     }
@@ -228,16 +233,21 @@ async fn write_and_delete(store: &Store) -> [&'static str; 3] {
 }
 
 fn set_fault(drives: &[MemoryDrive], fault: Fault, is_on: bool) {
-    drives.iter().for_each(|drive| match is_on {
-        true => drive.inject_fault(fault),
-        false => drive.clear_fault(fault),
+    drives.iter().for_each(|drive| {
+        if is_on {
+            drive.inject_fault(fault)
+        } else {
+            drive.clear_fault(fault)
+        }
     });
 }
 
 #[tokio::test(start_paused = true)]
 async fn each_kind_of_change_is_delivered_in_order_and_then_removed() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", true));
-    let (store, name) = (start(&fixture, 1, &[&target]), key("k"));
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", true);
+    let store = start(&fixture, 1, &[&target]);
+    let name = key("k");
     let upload = create(&store, "k").await.unwrap();
     let parts = vec![part(&store, "k", upload, 1, b"part").await];
     complete(&store, "k", upload, parts).await.unwrap();
@@ -249,7 +259,8 @@ async fn each_kind_of_change_is_delivered_in_order_and_then_removed() {
     delete(&store, "k").await.unwrap();
     delete(&store, "k").await.unwrap();
     let mut body = bytes::Bytes::new();
-    let (other_bucket, params) = (BucketId::from_u64(6), put_params(0));
+    let other_bucket = BucketId::from_u64(6);
+    let params = put_params(0);
     store
         .put(other_bucket, &name, &params, &mut body)
         .await
@@ -269,7 +280,8 @@ async fn each_kind_of_change_is_delivered_in_order_and_then_removed() {
 
 #[tokio::test(start_paused = true)]
 async fn dead_target_and_failing_keys_block_nothing_else() {
-    let (dead, live) = (Target::new("dead", false), Target::new("live", true));
+    let dead = Target::new("dead", false);
+    let live = Target::new("live", true);
     let store = start(&Fixture::new(2, 2), 1, &[&dead, &live]);
     for name in ["slow", "poison", "poison", "invalid"] {
         put(&store, name, b"").await;
@@ -290,7 +302,8 @@ async fn dead_target_and_failing_keys_block_nothing_else() {
 
 #[tokio::test(start_paused = true)]
 async fn entries_survive_a_power_cut_a_rebuild_and_the_loss_of_the_other_drives() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", false);
     let expected = write_and_delete(&start(&fixture, 1, &[&target])).await;
     fixture.crash();
     let (wiped, others) = fixture.drives.split_at(2);
@@ -312,7 +325,8 @@ async fn entries_survive_a_power_cut_a_rebuild_and_the_loss_of_the_other_drives(
 
 #[tokio::test(start_paused = true)]
 async fn later_change_waits_until_earlier_entries_can_be_loaded() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", false);
     put(&start(&fixture, 1, &[&target]), "k", b"1").await;
     set_fault(&fixture.drives, Fault::ReadError, true);
     let store = start(&fixture, 2, &[&target]);
@@ -324,7 +338,8 @@ async fn later_change_waits_until_earlier_entries_can_be_loaded() {
 
 #[tokio::test(start_paused = true)]
 async fn returning_drive_does_not_repeat_delivered_entries() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", false);
     let store = start(&fixture, 1, &[&target]);
     let expected = write_and_delete(&store).await;
     fixture.drives[0].inject_fault(Fault::Offline);
@@ -340,7 +355,8 @@ async fn returning_drive_does_not_repeat_delivered_entries() {
 /// Such a write was not acknowledged, but a replica must still receive it.
 #[tokio::test(start_paused = true)]
 async fn interrupted_write_is_delivered_once_a_read_completes_it() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", true));
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", true);
     let store = start(&fixture, 1, &[&target]);
     let (reached, missed) = fixture.drives.split_at(2);
     quiesce().await;
@@ -363,7 +379,8 @@ async fn interrupted_write_is_delivered_once_a_read_completes_it() {
 /// The client's retry finds nothing to delete, and is acknowledged without an entry of its own.
 #[tokio::test(start_paused = true)]
 async fn completed_deletion_takes_its_entry_to_a_write_quorum() {
-    let (fixture, target) = (Fixture::new(1, 2), Target::new("a", true));
+    let fixture = Fixture::new(1, 2);
+    let target = Target::new("a", true);
     let store = start(&fixture, 1, &[&target]);
     put(&store, "k", b"1").await;
     assert_eq!(target.take().await, ["Created k 1"]);
@@ -387,7 +404,8 @@ async fn completed_deletion_takes_its_entry_to_a_write_quorum() {
 
 #[tokio::test(start_paused = true)]
 async fn repair_keeps_the_entry_of_a_commit_that_outlasts_its_lease() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", false);
     let store = start(&fixture, 1, &[&target]);
     quiesce().await;
     let (reached, late) = fixture.drives.split_at(2);
@@ -398,7 +416,8 @@ async fn repair_keeps_the_entry_of_a_commit_that_outlasts_its_lease() {
     let release_lease = async {
         // By then, heal has stopped waiting for the key's lock, and the repair has begun.
         sleep(Duration::from_secs(25)).await;
-        let (slot, epoch) = (slot_of("k"), Epoch::new(0, 2));
+        let slot = slot_of("k");
+        let epoch = Epoch::new(0, 2);
         for drive in reached {
             let fence = Some(Fence { slot, epoch });
             drive
@@ -410,8 +429,8 @@ async fn repair_keeps_the_entry_of_a_commit_that_outlasts_its_lease() {
                 .unwrap();
         }
         let other = (0..usize::MAX)
-            .map(|it| it.to_string())
-            .find(|it| slot_of(it) == slot);
+            .map(|number| number.to_string())
+            .find(|name| slot_of(name) == slot);
         delete(&store, &other.unwrap()).await.unwrap_err();
     };
     tokio::join!(run_scan(&store, HealDepth::Records), release_lease);
@@ -422,7 +441,8 @@ async fn repair_keeps_the_entry_of_a_commit_that_outlasts_its_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn entry_that_the_previous_leaseholder_removed_is_not_reported_as_lost() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", false);
     let store = start(&fixture, 1, &[&target]);
     put(&store, "k", b"1").await;
     let successor = start(&fixture, 2, &[&target]);
@@ -439,7 +459,8 @@ async fn entry_that_the_previous_leaseholder_removed_is_not_reported_as_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn entry_follows_a_write_that_is_reencoded_for_the_remaining_drives() {
-    let (fixture, target) = (Fixture::new(4, 2), Target::new("a", false));
+    let fixture = Fixture::new(4, 2);
+    let target = Target::new("a", false);
     let store = start(&fixture, 1, &[&target]);
     let stalled = &fixture.drives[..2];
     set_fault(stalled, Fault::LateCommits, true);
@@ -504,7 +525,8 @@ async fn overflow_is_counted_and_reported_even_by_the_next_leaseholder() {
 
 #[tokio::test(start_paused = true)]
 async fn backlog_larger_than_the_cache_is_read_from_the_drives() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", false);
     let store = start(&fixture, 1, &[&target]);
     for size in 0..300 {
         put(&store, "big", &content(size, 1)).await;
@@ -516,7 +538,8 @@ async fn backlog_larger_than_the_cache_is_read_from_the_drives() {
 
 #[tokio::test(start_paused = true)]
 async fn entries_of_a_removed_target_are_removed() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", false));
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", false);
     let store = start(&fixture, 1, &[&target]);
     write_and_delete(&store).await;
     store.queue().set_consumer(target.id, None);
@@ -549,23 +572,21 @@ async fn context_stats_and_purge_span_all_nodes() {
     }
     assert_eq!(
         live.recover().await,
-        NAMES.map(|it| format!("Created {it} 0 alice"))
+        NAMES.map(|name| format!("Created {name} 0 alice"))
     );
     assert_eq!(stores[1].queue().purge(dead.id).await, Ok(8));
     put(&stores[0], "later", b"").await;
     let stats = stores[2].queue().cluster_stats().await;
-    let stats = stats.iter().find(|it| it.target == dead.id).unwrap();
+    let stats = stats.iter().find(|stats| stats.target == dead.id).unwrap();
     assert_eq!((stats.pending, stats.dropped), (1, 8));
     assert_eq!(dead.recover().await, ["Created later 0"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn pool_is_emptied_while_the_target_is_down() {
-    let (old, new, target) = (
-        Fixture::new(2, 2),
-        Fixture::new(2, 1),
-        Target::new("a", false),
-    );
+    let old = Fixture::new(2, 2);
+    let new = Fixture::new(2, 1);
+    let target = Target::new("a", false);
     let open = |epoch, pool, relocating_from| {
         let sets = vec![old.set_config(0), new.set_config(1)];
         let store = Arc::new(Store::new(deployment(), sets, services(&[&target])));
@@ -609,9 +630,12 @@ async fn pool_is_emptied_while_the_target_is_down() {
 
 #[tokio::test(start_paused = true)]
 async fn change_of_a_named_version_reports_the_current_version() {
-    let (fixture, target) = (Fixture::new(2, 2), Target::new("a", true));
-    let (store, name) = (start(&fixture, 1, &[&target]), key("k"));
-    let (versioning, mut body) = (Versioning::Enabled, bytes::Bytes::new());
+    let fixture = Fixture::new(2, 2);
+    let target = Target::new("a", true);
+    let store = start(&fixture, 1, &[&target]);
+    let name = key("k");
+    let versioning = Versioning::Enabled;
+    let mut body = bytes::Bytes::new();
     let params = PutParams {
         versioning,
         ..put_params(0)
@@ -623,7 +647,9 @@ async fn change_of_a_named_version_reports_the_current_version() {
             .unwrap()
             .version
     };
-    let (first, second, third) = (write().await, write().await, write().await);
+    let first = write().await;
+    let second = write().await;
+    let third = write().await;
     let reported = || target.current.lock().take().unwrap();
     for (version, expected) in [
         (second, CurrentVersion::Unchanged),
@@ -735,7 +761,7 @@ async fn purge_of_a_bucket_spares_others_and_needs_every_leaseholder() {
     assert_eq!(purge().await.unwrap().changed, 8);
     assert_eq!(
         target.recover().await,
-        NAMES.map(|it| format!("Created anna/{it} 0"))
+        NAMES.map(|name| format!("Created anna/{name} 0"))
     );
     nodes.network.set_outcomes(|| RequestOutcome::Rejected);
     assert_eq!(

@@ -125,7 +125,8 @@ impl Harness {
         seed: u64,
         schedule: Option<(Arc<Schedule>, Sender)>,
     ) -> Process {
-        let (seed, transport) = (seed * 64 + epoch * 8, Arc::new(NoPeers));
+        let seed = seed * 64 + epoch * 8;
+        let transport = Arc::new(NoPeers);
         let leaseholder = self.start_process(membership, mutant, seed, schedule, transport);
         grant(&leaseholder.store, epoch);
         leaseholder
@@ -230,9 +231,10 @@ fn encode_value(value: u64) -> Vec<u8> {
 fn decode_value(bytes: &[u8]) -> Result<u64, String> {
     let first = bytes.first_chunk().ok_or("object is too short")?;
     let value = u64::from_le_bytes(*first);
-    match encode_value(value) == bytes {
-        true => Ok(value),
-        false => Err(format!("content of value {value} is corrupt")),
+    if encode_value(value) == bytes {
+        Ok(value)
+    } else {
+        Err(format!("content of value {value} is corrupt"))
     }
 }
 
@@ -252,16 +254,18 @@ impl KeyHistory {
     pub(crate) async fn write_initial(&self, store: &Store) {
         let started = self.now();
         put(store, &self.key, &encode_value(0)).await;
-        let (op, ended) = (ClientOp::Put(0), Some(self.now()));
+        let op = ClientOp::Put(0);
+        let ended = Some(self.now());
         self.events.lock().push(Event { op, started, ended });
     }
 
     /// Fails if the recorded history is not linearizable.
     pub(crate) fn check_linearizable(&self) -> Result<(), String> {
         let events = self.events.lock();
-        match is_linearizable(&events) {
-            true => Ok(()),
-            false => Err(format!("history is not linearizable: {events:#?}")),
+        if is_linearizable(&events) {
+            Ok(())
+        } else {
+            Err(format!("history is not linearizable: {events:#?}"))
         }
     }
 
@@ -272,7 +276,8 @@ impl KeyHistory {
     /// Runs one operation and records its result.
     pub(crate) async fn run_op(&self, store: &Store, choice: u64) -> Result<(), String> {
         let value = self.values.fetch_add(1, Ordering::SeqCst);
-        let (bytes, started) = (encode_value(value), self.now());
+        let bytes = encode_value(value);
+        let started = self.now();
         let (attempted, result) = match choice {
             0 | 1 => {
                 let put = put_params(bytes.len());
@@ -323,7 +328,8 @@ impl KeyHistory {
             Ok(Err(Error::Damaged)) => return Err("a read finds too few shards".to_owned()),
             _ => return Ok(false),
         };
-        let (op, ended) = (ClientOp::Get(seen), Some(self.now()));
+        let op = ClientOp::Get(seen);
+        let ended = Some(self.now());
         self.events.lock().push(Event { op, started, ended });
         Ok(true)
     }
@@ -338,7 +344,8 @@ async fn get_with_retry(store: &Store, key: &str) -> Result<Vec<u8>, Error> {
     for _ in 1..MAX_LOOKUPS {
         let read = async {
             let found = find(store, key).await?;
-            let (seq, range) = (found.header.seq, ByteRange::full(found.header.size));
+            let seq = found.header.seq;
+            let range = ByteRange::full(found.header.size);
             Ok((seq, fixture::read_range(found, range).await))
         };
         match read.await {
@@ -379,7 +386,8 @@ async fn round(harness: &Harness, number: u64, mutant: Option<Mutant>) -> Result
     }
     let mut clients = JoinSet::new();
     for leaseholder in [&older, &newer, &older, &newer] {
-        let (store, history) = (Arc::clone(&leaseholder.store), Arc::clone(&history));
+        let store = Arc::clone(&leaseholder.store);
+        let history = Arc::clone(&history);
         let mut rng = next_random(&mut rng) | 1;
         clients.spawn(async move {
             for _ in 0..3 {

@@ -39,7 +39,8 @@ async fn unmarked_version_is_reencoded_and_read_with_drive_offline() {
 #[tokio::test(start_paused = true)]
 async fn download_continues_after_version_is_reencoded() {
     for overwritten in [false, true] {
-        let (fixture, bytes) = (Fixture::new(3, 1), content((6 << 20) + 5, 1));
+        let fixture = Fixture::new(3, 1);
+        let bytes = content((6 << 20) + 5, 1);
         let store = fixture.store(1);
         put(&store, "k", &bytes).await;
         let found = find(&store, "k").await.unwrap();
@@ -95,8 +96,10 @@ async fn write_succeeds_when_drive_fails_during_commit() {
 
 #[tokio::test]
 async fn commit_releases_key_when_staged_files_are_lost() {
-    let (fixture, bytes) = (Fixture::new(3, 1), content(3 << 20, 2));
-    let (store, restarted) = (fixture.store(1), &fixture.drives[1..3]);
+    let fixture = Fixture::new(3, 1);
+    let bytes = content(3 << 20, 2);
+    let store = fixture.store(1);
+    let restarted = &fixture.drives[1..3];
     for drive in restarted {
         drive.inject_fault(Fault::LateCommits);
     }
@@ -122,7 +125,8 @@ async fn commit_releases_key_when_staged_files_are_lost() {
 #[tokio::test(start_paused = true)]
 async fn commit_without_quorum_ends_when_lease_changes() {
     let fixture = Fixture::new(2, 2);
-    let (store, request) = (fixture.store(1), put_params(3));
+    let store = fixture.store(1);
+    let request = put_params(3);
     for drive in &fixture.drives[1..] {
         drive.inject_fault(Fault::LateCommits);
     }

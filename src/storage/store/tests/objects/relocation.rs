@@ -97,7 +97,11 @@ impl TwoPools {
     async fn is_absent(fixture: &Fixture, name: &str) -> bool {
         for drive in &fixture.drives {
             let heads = headers(drive, name).await;
-            let versions: BTreeMap<_, _> = heads.iter().rev().map(|it| (it.version, it)).collect();
+            let versions: BTreeMap<_, _> = heads
+                .iter()
+                .rev()
+                .map(|header| (header.version, header))
+                .collect();
             if versions
                 .values()
                 .any(|header| header.kind != RecordKind::Tombstone)
@@ -227,12 +231,14 @@ async fn relocation_is_transparent_to_clients() {
 #[tokio::test(start_paused = true)]
 async fn relocation_survives_target_drive_failure_while_copying_parts() {
     let pools = TwoPools::new();
-    let (before, bytes) = (pools.store(1, &[]), content(3_000, 1));
+    let before = pools.store(1, &[]);
+    let bytes = content(3_000, 1);
     let id = create(&before, "k").await.unwrap();
     let only = part(&before, "k", id, 1, &bytes).await;
     complete(&before, "k", id, vec![only]).await.unwrap();
     drop(before);
-    let (store, drives) = (pools.store(2, &all_slots_in(1, Some(0))), &pools.new.drives);
+    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    let drives = &pools.new.drives;
     drives[2].inject_fault(Fault::LateCommits);
     let fail_drive = async {
         while drives[0].files().is_empty() {
@@ -251,10 +257,8 @@ async fn relocation_survives_target_drive_failure_while_copying_parts() {
 async fn open_upload_keeps_key_in_source_pool() {
     let pools = TwoPools::new();
     let before = pools.store(1, &[]);
-    let (done, aborted) = (
-        create(&before, "a").await.unwrap(),
-        create(&before, "b").await.unwrap(),
-    );
+    let done = create(&before, "a").await.unwrap();
+    let aborted = create(&before, "b").await.unwrap();
     let first = part(&before, "a", done, 1, &content(140 << 10, 1)).await;
     drop(before);
     let store = pools.store(2, &all_slots_in(1, Some(0)));
@@ -297,7 +301,8 @@ async fn open_uploads(store: &Store) -> usize {
 /// An older upload that appears in the source pool must not make that the key's owner again.
 #[tokio::test(start_paused = true)]
 async fn interrupted_upload_creation_does_not_hide_later_upload() {
-    let (pools, bytes) = (TwoPools::new(), content(200 << 10, 1));
+    let pools = TwoPools::new();
+    let bytes = content(200 << 10, 1);
     // The record reaches two of four drives: enough to be completed, but not those that a scan
     // reads first.
     let (before, _) = crashing_store(&pools.old, 1, 0, &[2, 3]);
@@ -415,7 +420,8 @@ async fn pool_map_change_during_listing_omits_no_upload_or_part() {
 #[tokio::test(start_paused = true)]
 async fn late_relocation_tombstone_is_harmless_after_copy_is_rolled_back() {
     for size in [99, 200 << 10] {
-        let (pools, bytes) = (TwoPools::new(), content(size, 1));
+        let pools = TwoPools::new();
+        let bytes = content(size, 1);
         put(&pools.store(1, &[]), "k", &bytes).await;
         quiesce().await;
         // The copy reaches its three drives, the tombstone one.
@@ -525,7 +531,8 @@ async fn interrupted_purge_does_not_expose_object_behind_delete_marker() {
 
 #[tokio::test(start_paused = true)]
 async fn interrupted_put_does_not_separate_key_from_its_upload() {
-    let (pools, slot_pools) = (TwoPools::new(), all_slots_in(1, Some(0)));
+    let pools = TwoPools::new();
+    let slot_pools = all_slots_in(1, Some(0));
     let wait = Duration::from_secs(30);
     let (before, _) = crashing_store(&pools.old, 1, 0, &[2, 3]);
     let _ = tokio::time::timeout(wait, create(&before, "k")).await;
@@ -571,7 +578,11 @@ async fn interrupt_move(pools: &TwoPools, slot_pools: &[SlotPool], commits: usiz
 async fn drives_with(fixture: &Fixture, kind: RecordKind) -> Vec<&MemoryDrive> {
     let mut matching = Vec::new();
     for drive in &fixture.drives {
-        if headers(drive, "k").await.iter().any(|it| it.kind == kind) {
+        if headers(drive, "k")
+            .await
+            .iter()
+            .any(|header| header.kind == kind)
+        {
             matching.push(drive);
         }
     }

@@ -41,7 +41,8 @@ fn start_store(sets: Vec<SetConfig>, epoch: u64, pool: u16, relocating_from: Opt
 /// tombstone there must be neither treated as final nor collected.
 #[tokio::test(start_paused = true)]
 async fn listing_includes_key_moved_by_stale_leaseholder() {
-    let (first, second) = (Fixture::new(2, 2), Fixture::new(2, 2));
+    let first = Fixture::new(2, 2);
+    let second = Fixture::new(2, 2);
     let sets = || vec![first.set_config(0), second.set_config(1)];
     let before = start_store(sets(), 1, 0, None);
     put(&before, "k", b"bytes").await;
@@ -79,7 +80,8 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
 /// The key leaves the first pool after the lookup in the second, and before that in the first.
 #[tokio::test(start_paused = true)]
 async fn read_finds_key_moved_by_stale_leaseholder() {
-    let (first, second) = (Fixture::new(2, 2), Fixture::new(2, 2));
+    let first = Fixture::new(2, 2);
+    let second = Fixture::new(2, 2);
     let sets = || vec![first.set_config(0), second.set_config(1)];
     put(&start_store(sets(), 1, 0, None), "k", b"bytes").await;
     let mover = start_store(sets(), 2, 1, Some(0));

@@ -50,7 +50,8 @@ async fn listing_skips_deleted_keys_in_few_pages() {
 #[tokio::test(start_paused = true)]
 async fn old_inline_frames_in_long_history_are_verified_and_rebuilt() {
     let fixture = Fixture::new(2, 2);
-    let (store, size) = (fixture.store(1), 100 << 10);
+    let store = fixture.store(1);
+    let size = 100 << 10;
     let mut versions = Vec::new();
     for seed in 0..12 {
         let written = try_put(&store, "k", &versioned_params(size), &content(size, seed)).await;

@@ -42,7 +42,8 @@ async fn tag_update_changes_only_tags() {
             quiesce().await;
         }
         let after = find(&store, "k").await.unwrap();
-        let (seq, tags) = (after.header.seq, after.metadata.tags.clone());
+        let seq = after.header.seq;
+        let tags = after.metadata.tags.clone();
         assert!(seq > before.header.seq && tags == pairs("c"));
         let same = RecordHeader {
             seq,

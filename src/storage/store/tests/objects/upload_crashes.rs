@@ -121,7 +121,8 @@ pub(crate) fn crashing_set(
     late_commits: &[usize],
 ) -> SetConfig {
     let wrap = |(drive_index, drive): (usize, &MemoryDrive)| {
-        let (drive, write_budget) = (drive.clone(), Arc::clone(write_budget));
+        let drive = drive.clone();
+        let write_budget = Arc::clone(write_budget);
         let late_commits = AtomicUsize::new(usize::from(late_commits.contains(&drive_index)));
         Arc::new(CrashingDrive {
             drive,
@@ -179,7 +180,8 @@ impl Case {
             match upload(store, "k", self.id).await {
                 Ok(_) => {}
                 Err(Error::NoSuchUpload) => {
-                    let (name, tag) = (key("k"), etag(&self.selected));
+                    let name = key("k");
+                    let tag = etag(&self.selected);
                     let found = store
                         .multipart()
                         .find_completed(bucket(), &name, self.id, tag, now())
@@ -210,9 +212,10 @@ impl Case {
         let scrub = run_scan(store, HealDepth::Shards).await;
         assert!(scrub.is_healed(), "{label}: {scrub:?}");
         if upload(store, "k", self.id).await.is_err() {
-            let needed = match actual == self.content {
-                true => files(&self.selected),
-                false => Vec::new(),
+            let needed = if actual == self.content {
+                files(&self.selected)
+            } else {
+                Vec::new()
             };
             for drive in &self.fixture.drives {
                 assert_eq!(drive.files(), needed, "{label}");
@@ -240,10 +243,8 @@ async fn interrupted_completion_is_atomic_and_retryable() {
             let result = complete(&store, "k", case.id, case.selected.clone());
             let result = tokio::time::timeout(limit, result).await;
             quiesce().await;
-            let (acknowledged, survived) = (
-                matches!(result, Ok(Ok(_))),
-                write_budget.load(Ordering::Relaxed) > 0,
-            );
+            let acknowledged = matches!(result, Ok(Ok(_)));
+            let survived = write_budget.load(Ordering::Relaxed) > 0;
             write_budget.store(0, Ordering::Relaxed);
             drop(store);
             case.fixture.crash();
@@ -252,7 +253,8 @@ async fn interrupted_completion_is_atomic_and_retryable() {
             let before = get(&store, "k").await.unwrap();
             assert!(before == case.content || before == b"old", "{label}");
             assert!(!acknowledged || before == case.content, "{label}");
-            let (old, new) = (b"old".as_slice(), case.content.as_slice());
+            let old = b"old".as_slice();
+            let new = case.content.as_slice();
             let mut allowed = vec![new];
             match action {
                 // The interrupted completion may still take effect.
@@ -298,7 +300,8 @@ async fn interrupted_completion_never_references_replaced_part() {
         let _ = tokio::time::timeout(std::time::Duration::from_secs(30), result).await;
         drop(store);
         case.fixture.crash();
-        let (store, offline) = (case.fixture.store(3), &case.fixture.drives[3]);
+        let store = case.fixture.store(3);
+        let offline = &case.fixture.drives[3];
         offline.inject_fault(Fault::Offline);
         let mut again = try_part(&store, "k", case.id, 1, b"redo").await;
         offline.clear_fault(Fault::Offline);

@@ -45,7 +45,8 @@ pub(crate) async fn try_part(
         class: StorageClass::Standard,
         now: now(),
     };
-    let (name, mut body) = (key(name), ChunkedBody::new(bytes, 70_001));
+    let name = key(name);
+    let mut body = ChunkedBody::new(bytes, 70_001);
     let result = store
         .multipart()
         .put_part(bucket(), &name, upload, &put, &mut body);
@@ -312,7 +313,8 @@ async fn retried_completion_returns_same_result() {
     let found = parts(&store, "k", id).await.unwrap();
     let written = complete(&store, "k", id, found.clone()).await.unwrap();
     let again = |tag| {
-        let (store, name) = (store.clone(), key("k"));
+        let store = store.clone();
+        let name = key("k");
         async move {
             store
                 .multipart()
@@ -339,7 +341,8 @@ async fn exactly_one_concurrent_completion_wins() {
     // Complete one upload twice and the others once, all with `If-None-Match: *`.
     uploads.push(uploads[0].clone());
     let racing = uploads.iter().map(|(id, parts)| {
-        let (store, id) = (store.clone(), *id);
+        let store = store.clone();
+        let id = *id;
         let preconditions = Preconditions::IfNoneMatch(EtagPattern::Any);
         let complete = complete_params(parts.clone(), Versioning::Off, preconditions);
         tokio::spawn(async move {
@@ -500,7 +503,8 @@ async fn late_completion_never_exposes_aborted_upload() {
     for stalled in 0..16usize {
         for late in 0..4 {
             let fixture = Fixture::new(2, 2);
-            let (older, newer) = (fixture.store(1), fixture.store(2));
+            let older = fixture.store(1);
+            let newer = fixture.store(2);
             put(&older, "k", b"old").await;
             let id = create(&older, "k").await.unwrap();
             let bytes = content(200 << 10, 1);
@@ -525,7 +529,8 @@ async fn late_completion_never_exposes_aborted_upload() {
                 .drives
                 .iter()
                 .for_each(|drive| drive.clear_fault(Fault::Stall));
-            let (one, two) = (one.await.unwrap(), two.await.unwrap());
+            let one = one.await.unwrap();
+            let two = two.await.unwrap();
             assert!(one.is_err() || two.is_err(), "{stalled:b} {late}: both");
             quiesce().await;
             drop((older, newer));

@@ -307,7 +307,7 @@ async fn stale_drive_hides_no_version_or_deletion() {
         let version_ids = |(entries, _): (Vec<Entry>, bool)| -> Vec<VersionId> {
             entries
                 .iter()
-                .filter_map(|(_, it)| Some(it.as_ref()?.0.version))
+                .filter_map(|(_, entry)| Some(entry.as_ref()?.0.version))
                 .collect()
         };
         let expected_ids = vec![marker.version.unwrap(), second.version];
@@ -363,7 +363,8 @@ async fn void_version_does_not_reappear_between_others() {
             fixture.drives[drive_index].inject_fault(Fault::Stall);
         }
         let task = {
-            let (older, bytes) = (older.clone(), content(size, 2));
+            let older = older.clone();
+            let bytes = content(size, 2);
             tokio::spawn(async move {
                 try_put(&older, "k", &versioned_params(bytes.len()), &bytes).await
             })
@@ -387,7 +388,7 @@ async fn void_version_does_not_reappear_between_others() {
         let (entries, _) = list_page(&store, &list_all_request()).await;
         let version_ids: Vec<_> = entries
             .iter()
-            .filter_map(|(_, it)| Some(it.as_ref()?.0.version))
+            .filter_map(|(_, entry)| Some(entry.as_ref()?.0.version))
             .collect();
         assert_eq!(version_ids, [last.version, first.version], "{size}");
         assert_eq!(
@@ -400,7 +401,8 @@ async fn void_version_does_not_reappear_between_others() {
 #[tokio::test(start_paused = true)]
 async fn fenced_leaseholder_adds_no_version() {
     let fixture = Fixture::new(2, 2);
-    let (older, newer) = (fixture.store(1), fixture.store(2));
+    let older = fixture.store(1);
+    let newer = fixture.store(2);
     try_put(&older, "k", &versioned_params(1), b"1")
         .await
         .unwrap();
