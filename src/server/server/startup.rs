@@ -627,7 +627,7 @@ impl BackgroundTasks {
         let maintenance =
             Maintenance::start_with_environment(Arc::clone(store), schedules, conditions);
         let runner = maintenance.runner();
-        for run in [maintenance::run_lifecycle, maintenance::run_migration] {
+        for run in [maintenance::run_lifecycle, maintenance::run_relocation] {
             tasks.spawn(run(
                 Arc::clone(runner),
                 Arc::clone(cluster_state),

@@ -274,3 +274,33 @@ impl BucketScan {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rules(prefix: &str) -> Rules {
+        let rule = serde_json::json!([{"id": "r", "enabled": true, "filter": {"prefix": prefix}}]);
+        serde_json::from_value(rule).unwrap()
+    }
+
+    #[test]
+    fn longest_unfinished_scans_resume_under_the_same_rules() {
+        let scan = |number: u64| {
+            let bucket = BucketId::from_u64(number);
+            let mut scan = BucketScan::resume(bucket, &rules("a"), &[]);
+            scan.scanned = number;
+            scan.position = ScanPosition::parse("0:null:a/key").filter(|_| number < 30);
+            ((0, bucket), scan)
+        };
+        let scans = (1..=30).map(scan).collect();
+        assert!(longest_scans(&scans, 1).is_empty());
+        let saved = longest_scans(&scans, 0);
+        let resumes = |bucket, prefix| {
+            let scan = BucketScan::resume(BucketId::from_u64(bucket), &rules(prefix), &saved);
+            scan.position.is_some()
+        };
+        assert!((1..=30).filter(|bucket| resumes(*bucket, "a")).eq(14..30));
+        assert!(!resumes(29, "b"));
+    }
+}
