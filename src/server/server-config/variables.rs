@@ -420,7 +420,7 @@ mod tests {
             let variables = map(&[("MINIO_ROOT_USER_FILE", value), ("MINIO_ROOT_USER", "bob")]);
             let vars = Variables::new(&variables, dir.path()).unwrap();
             vars.value_or_file(&general::ROOT_USER)
-                .map(|s| s.map(|setting| setting.value))
+                .map(|found| found.map(|setting| setting.value))
                 .map_err(|error| error.to_string())
         };
         assert_eq!(read("user"), Ok(Some("alice".into())));

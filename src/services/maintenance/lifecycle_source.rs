@@ -45,7 +45,8 @@ impl LifecycleSource for ClusterLifecycle {
 
     fn is_unreplicated(
         &self,
-        (bucket, key): (BucketId, &str),
+        bucket: BucketId,
+        key: &str,
         header: &RecordHeader,
         metadata: &ObjectMetadata,
         is_queued: &dyn Fn(TargetId) -> bool,

@@ -112,13 +112,13 @@ impl ErasureSet {
             actions = evaluation.due_actions(key, headers, tags_of);
         }
         if let Some(source) = self.replicating_source(loc) {
-            let object = (loc.record_key.bucket(), key);
+            let bucket = loc.record_key.bucket();
             let mut allowed = Vec::new();
             for action in actions {
                 let header = headers.get(action.index).ok_or(Error::Damaged)?;
                 let is_queued = |target| self.may_have_entries(loc, target);
                 let is_replicated =
-                    |metadata| !source.is_unreplicated(object, header, &metadata, &is_queued);
+                    |metadata| !source.is_unreplicated(bucket, key, header, &metadata, &is_queued);
                 if action.kind == ActionKind::AddDeleteMarker
                     || load(action.index).await?.is_some_and(is_replicated)
                 {

@@ -153,7 +153,7 @@ pub(super) async fn background_status(
             if let Some(drive_metrics) =
                 drive_metrics.filter(|_| drive.state == DriveState::Healing)
             {
-                entry.usedspace = Some(rebuilt_bytes(drive, &nodes, (scanned, total)));
+                entry.usedspace = Some(rebuilt_bytes(drive, &nodes, scanned, total));
                 entry.heal_info = Some(RebuildProgress {
                     started: format_time(drive_metrics.since_ms),
                     last_update: format_time(ctx.now.as_millis()),
@@ -189,7 +189,7 @@ pub(super) async fn background_status(
 ///
 /// `mc admin heal` shows a drive's used space, relative to its set, as the progress. The real
 /// figure includes preallocated and foreign files, so an empty drive could look complete.
-fn rebuilt_bytes(drive: &Drive, nodes: &[Node], (scanned, total): (u64, u64)) -> u64 {
+fn rebuilt_bytes(drive: &Drive, nodes: &[Node], scanned: u64, total: u64) -> u64 {
     let set = |drive: &Drive| (drive.position.0, drive.position.1);
     let peers = nodes.iter().flat_map(|node| &node.drives);
     let peers = peers.filter(|peer| set(peer) == set(drive) && peer.state == DriveState::Healthy);

@@ -37,7 +37,8 @@ pub trait LifecycleSource: Send + Sync + 'static {
     /// expire. `is_queued` returns whether the key may have queue entries for a target.
     fn is_unreplicated(
         &self,
-        _object: (BucketId, &str),
+        _bucket: BucketId,
+        _key: &str,
         _header: &RecordHeader,
         _metadata: &ObjectMetadata,
         _is_queued: &dyn Fn(TargetId) -> bool,
