@@ -59,15 +59,16 @@ CORE_CASES = (
 )
 # Prefixes of changed paths, and the test folders that they affect.
 AFFECTED_FOLDERS = {
-    "src/storage/drive src/storage/erasure src/server/server-node/drives": "drives",
-    "src/storage/store src/storage/quorum src/storage/placement src/services/maintenance src/server/server-node": "drives cluster",
-    "src/cluster/cluster-state src/cluster/rpc src/storage/proto proto src/cluster/membership src/server/server-node/cluster": "cluster update",
-    "src/cluster/rollout src/common/release src/server/server-admin/update scripts/next-release": "update",
-    "src/api/s3-api src/common/s3-types src/server/server-http src/common/lifecycle src/services/notify": "s3 security clients",
+    "src/storage src/server/server-node src/services/maintenance": "drives cluster",
+    "src/cluster src/storage/proto proto src/server/server-node/cluster": "cluster update",
+    "src/common/release src/server/server-admin/update scripts/next-release": "update",
+    "src/api/s3-api src/common/s3-types src/server/server-http": "s3 security clients",
+    "src/common/lifecycle src/services/notify": "s3 security clients",
     "src/common/auth src/services/iam": "iam security",
     "src/common/crypto src/services/kms": "encryption",
     "src/server/server-host/certs": "tls",
-    "src/api/admin-api src/common/admin-types src/common/settings src/server/server-admin src/server/server-config src/server/server-telemetry src/server/server-telemetry/delivery": "admin",
+    "src/api/admin-api src/common/admin-types src/common/settings src/services/maintenance/runner": "admin",
+    "src/server/server-admin src/server/server-config src/server/server-telemetry": "admin",
     "src/server/console src/common/admin-types": "gateway console",
     "src/client/cli src/client/s3-client": "cli clients",
     "src/services/replication src/client/migrate src/client/s3-client": "replication",
