@@ -193,7 +193,6 @@ impl S3Handler {
         result.map_err(|error| authorization::mask_not_found(&ctx, &state, object, error))
     }
 
-    #[expect(clippy::too_many_lines, reason = "one match arm per operation")]
     async fn dispatch(
         self: &Arc<Self>,
         op: Op,

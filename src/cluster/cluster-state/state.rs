@@ -160,7 +160,6 @@ impl State {
     /// # Errors
     ///
     /// Returns the reason if the command is invalid in this state.
-    #[expect(clippy::too_many_lines, reason = "one match arm per command")]
     pub fn apply(&mut self, index: u64, command: &Command) -> Result<(), CommandError> {
         self.check_level(command)?;
         let epoch = Epoch::new(self.generation, index);

@@ -274,8 +274,9 @@ macro_rules! row {
         pub const $name: Setting<$type> = {
             const KEY_NAME: &[u8] = &lowercase::<{ stringify!($name).len() }>(stringify!($name));
             let syntax: Syntax<$type> = $syntax;
-            let key = Key::new($prefix, KEY_NAME, syntax.kind, concat!($($doc),+));
-            Setting { key: key$(.$option $arguments)*, syntax }
+            let key = Key::new($prefix, KEY_NAME, syntax.kind, concat!($($doc),+))
+                $(.$option $arguments)*;
+            Setting { key, syntax }
         };
     };
 }

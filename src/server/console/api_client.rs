@@ -118,7 +118,7 @@ impl ApiClient {
             .credentials
             .as_ref()
             .is_some_and(|credentials| credentials.token.is_some());
-        if !request_info(&response).is_some_and(|info| info.failed_login.is_some()) {
+        if request_info(&response).is_none_or(|info| info.failed_login.is_none()) {
             Ok(response)
         } else if is_session {
             Err(Error::session_expired())

@@ -36,7 +36,6 @@ impl RpcHandler<Request> for NodeAdminService {
 }
 
 /// Executes a request on this node. An error is a one-line message.
-#[expect(clippy::too_many_lines, reason = "one match arm per request")]
 async fn execute(
     node: &LocalNode,
     updater: &Updater,

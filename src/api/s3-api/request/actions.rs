@@ -8,7 +8,6 @@ use types::VersionId;
 ///
 /// Returns `None` for an unimplemented operation. Authenticated callers then get `NotImplemented`,
 /// and anonymous ones `AccessDenied`.
-#[expect(clippy::too_many_lines, reason = "one match arm per operation")]
 pub(crate) fn required_action(op: &Op) -> Option<Action> {
     Some(match op {
         Op::ListBuckets(_) => Action::ListAllMyBuckets,

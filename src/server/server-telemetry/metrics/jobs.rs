@@ -9,7 +9,7 @@ pub(super) fn write(page: &mut Page, kinds: &[KindStatus]) {
     let mut family = |name, metric_type, help, value: fn(&KindStatus) -> f64| {
         let samples = kinds
             .iter()
-            .map(|status| sample(&[("kind", &status.kind.name())], value(status)));
+            .map(|status| sample(&[("kind", status.kind.name())], value(status)));
         page.family(name, metric_type, help, samples);
     };
     family(
@@ -34,7 +34,7 @@ pub(super) fn write(page: &mut Page, kinds: &[KindStatus]) {
         JobState::ALL.map(|state| {
             let is_in_state = status.jobs.iter().any(|job| job.state == state);
             sample(
-                &[("kind", &status.kind.name()), ("state", &state.name())],
+                &[("kind", status.kind.name()), ("state", state.name())],
                 f64::from(is_in_state),
             )
         })

@@ -24,6 +24,7 @@ use settings::table::notify_kafka as keys;
 use settings::{Compression, SaslMechanism};
 use tokio::io::BufStream;
 use tokio::time::{Instant, sleep};
+use types::Timestamp;
 
 use super::{
     BrokerSettings, CLIENT_NAME, Connection, Dialer, Protocol, Socket, client_error, parse_address,
