@@ -154,3 +154,13 @@ def test_commands_control_jobs(server):
 )
 def test_invalid_control_is_rejected(server, change):
     admin_request(server, "POST", "jobs", json.dumps(change).encode(), code=400)
+
+
+def test_status_commands_report_a_pause():
+    with Server(1) as server:
+        client = site_client(server)
+        assert "can lose data" in client.run("admin", "jobs", "pause", "site", "heal")[2]
+        Job(server, "rebalance").control("pause")
+        assert "heal is paused" in client.run("admin", "heal", "site")[2]
+        assert "rebalance is paused" in client.run("admin", "decommission", "status", "site")[2]
+        assert "Paused background jobs: heal, rebalance" in client("admin", "info", "site")

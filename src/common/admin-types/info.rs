@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ServerInfo {
+    /// The names of the background jobs that are paused. An extension.
+    #[serde(rename = "pausedJobs", default, skip_serializing_if = "Vec::is_empty")]
+    pub paused_jobs: Vec<String>,
     /// Always `online`.
     pub mode: String,
     /// The deployment's ID.

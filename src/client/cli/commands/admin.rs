@@ -9,7 +9,7 @@ mod groups;
 mod heal;
 mod history;
 pub(crate) mod info;
-mod jobs;
+pub(super) mod jobs;
 pub(crate) mod key_info;
 pub(crate) mod keys;
 mod kms;

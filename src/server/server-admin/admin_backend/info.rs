@@ -83,6 +83,14 @@ pub(super) async fn server_info(admin: &ClusterAdmin, ctx: &AdminContext) -> Ser
     let online_disks = drives().filter(|drive| is_online(drive)).count();
     let (standard_parity, reduced_parity) = parity(&pools);
     ServerInfo {
+        paused_jobs: ctx
+            .state
+            .jobs
+            .controls
+            .paused
+            .iter()
+            .map(ToString::to_string)
+            .collect(),
         mode: "online".to_owned(),
         deployment_id: ctx.state.deployment.clone(),
         buckets: count(ctx.state.buckets.len() as u64),

@@ -6,12 +6,14 @@ use admin_types::heal::{
     BackgroundHealStatus, DEEP_SCAN, DriveStates, HealItem, HealJob, HealOptions, HealStatus,
     NORMAL_SCAN,
 };
+use admin_types::jobs::JobKind;
 use clap::Args;
 use http::Method;
 use s3_client::{AdminRequest, S3Client};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
+use crate::commands::admin::jobs::warn_if_paused;
 use crate::commands::admin::operations::POLL_INTERVAL;
 use crate::error::Error;
 use crate::session::Session;
@@ -56,6 +58,7 @@ impl HealArgs {
         let target = session.parse_remote(&self.path)?;
         let client = session.client(&target.alias)?;
         if target.bucket.is_empty() && !(self.recursive || self.force_start || self.force_stop) {
+            warn_if_paused(session, &client, JobKind::Heal).await;
             return self.print_background_status(session, &client).await;
         }
         let path = match (target.bucket.as_str(), target.key.as_str()) {
@@ -82,6 +85,7 @@ impl HealArgs {
             request = request.query("forceStart", "true");
         }
         let token = request.read_document::<HealJob>().await?.0.client_token;
+        warn_if_paused(session, &client, JobKind::ManualHeal).await;
         let mut scanned = 0_usize;
         let mut objects = 0_usize;
         let mut failed = 0_usize;

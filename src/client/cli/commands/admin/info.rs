@@ -83,6 +83,12 @@ fn format_info(info: &ServerInfo) -> Vec<String> {
     );
     let warnings = info.warnings.iter();
     lines.extend(warnings.map(|warning| format!("Warning: {warning}")));
+    if !info.paused_jobs.is_empty() {
+        lines.push(format!(
+            "Paused background jobs: {}",
+            info.paused_jobs.join(", ")
+        ));
+    }
     lines
 }
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 use admin_types::jobs::{ControlChange, JobKind, JobList, JobState, JobStatus, KindStatus};
 use clap::{Args, Subcommand};
 use http::Method;
-use s3_client::AdminRequest;
+use s3_client::{AdminRequest, S3Client};
 use serde_json::json;
 
 use crate::commands::admin::info::format_duration;
 use crate::error::Error;
-use crate::output::format_table;
+use crate::output::{Output, format_table};
 use crate::session::Session;
 
 /// Arguments of `admin jobs`.
@@ -117,7 +117,25 @@ impl JobsArgs {
             .json(&change)
             .send()
             .await?;
+        if let ControlChange::Pause { job: JobKind::Heal } = change {
+            Output::print_warning(
+                &session.program,
+                "Drives are not repaired now, so further failures can lose data.",
+            );
+        }
         session.output.print(json!(change), message)
+    }
+}
+
+/// Warns if the work that a command reports on is paused. The caller may lack the permission, and
+/// the server may be MinIO, so errors are ignored.
+pub(crate) async fn warn_if_paused(session: &Session, client: &S3Client, job: JobKind) {
+    let list = AdminRequest::new(client, Method::GET, "jobs")
+        .read_json()
+        .await;
+    if list.is_ok_and(|list: JobList| list.controls.paused.contains(&job)) {
+        let message = format!("The background job {job} is paused. See `admin jobs resume`.");
+        Output::print_warning(&session.program, &message);
     }
 }
 

@@ -2,12 +2,14 @@
 
 use std::io::{Write, stderr, stdin};
 
+use admin_types::jobs::JobKind;
 use admin_types::pools::{AbandonPreview, PoolRebalance, PoolStatus, RebalanceStatus};
 use clap::{Args, ValueEnum};
 use http::Method;
 use s3_client::{AdminRequest, S3Client, parse_document};
 use serde_json::{Value, json};
 
+use crate::commands::admin::jobs::warn_if_paused;
 use crate::commands::admin::operations::value_name;
 use crate::error::Error;
 use crate::output::format_size;
@@ -66,6 +68,7 @@ impl DecommissionArgs {
 
 /// Prints the status of `pool`, or of all pools if it is empty.
 async fn print_status(pool: &str, client: &S3Client, session: &Session) -> Result<(), Error> {
+    warn_if_paused(session, client, JobKind::Rebalance).await;
     let request = AdminRequest::new(client, Method::GET, "pools/list");
     let mut is_found = pool.is_empty();
     for json in request.read_json::<Vec<Value>>().await? {
@@ -154,6 +157,7 @@ impl RebalanceArgs {
             RebalanceAction::Start => ("rebalance/start", "started"),
             RebalanceAction::Cancel => ("rebalance/stop", "stopped"),
             RebalanceAction::Status => {
+                warn_if_paused(session, &client, JobKind::Rebalance).await;
                 let request = AdminRequest::new(&client, Method::GET, "rebalance/status");
                 let (status, json): (RebalanceStatus, _) = request.read_document().await?;
                 let lines: Vec<String> = status.pools.iter().map(format_rebalance).collect();

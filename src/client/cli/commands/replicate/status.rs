@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin_types::jobs::JobKind;
 use admin_types::replication::{
     BucketTarget, DiffEntry, RecentFailure, ReplicationMetrics, ResyncInfo, ResyncTarget,
     TargetStats,
@@ -12,6 +13,7 @@ use s3_client::parse_document;
 use serde_json::json;
 
 use super::Source;
+use crate::commands::admin::jobs::warn_if_paused;
 use crate::commands::ilm::random_id;
 use crate::error::Error;
 use crate::output::format_size;
@@ -86,6 +88,7 @@ fn format_rate(bytes_per_second: f64) -> String {
 
 pub(super) async fn show(session: &Session, path: &str, by_node: bool) -> Result<(), Error> {
     let source = Source::resolve(session, path)?;
+    warn_if_paused(session, &source.client, JobKind::ReplicationScan).await;
     let json = source
         .fetch_json(&source.request(Method::GET, "replication-metrics", "2"))
         .await?;

@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::commands::find::parse_size;
+use crate::commands::parse_duration;
 use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
@@ -64,10 +65,6 @@ pub(crate) struct DrivePerfArgs {
     /// Test each node's drives one at a time instead of in parallel.
     #[arg(long)]
     serial: bool,
-}
-
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    types::parse_duration(text).ok_or_else(|| "expected a duration such as 10s or 1m".to_owned())
 }
 
 fn format_seconds(time: Duration) -> String {
