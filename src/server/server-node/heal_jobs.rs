@@ -278,6 +278,15 @@ impl JobEntry {
     }
 }
 
+/// Returns the reason if a key is not healthy on all its drives.
+fn failure_of(key: &HealedKey) -> Option<&str> {
+    let (data, parity) = key.shards;
+    match &key.healthy_drives {
+        Ok((_, healthy)) => (*healthy < data + parity).then_some("some drives lack the object"),
+        Err(error) => Some(error),
+    }
+}
+
 fn remove_saved(running: &watch::Sender<SavedJobs>, token: &str) {
     running.send_if_modified(|jobs| jobs.remove(token).is_some());
 }
@@ -318,7 +327,7 @@ impl Job for ManualHeal<'_> {
     async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
         progress.set(self.saved.done, self.extent.clone());
         for key in self.unsent.drain(..) {
-            let has_failed = key.healthy_drives.is_err();
+            let has_failed = failure_of(&key).is_some();
             if let Some(results) = &self.results
                 && let Ok(Ok(())) = timeout(RESULT_FETCH_TIMEOUT, results.send(key)).await
             {
@@ -350,14 +359,9 @@ impl Job for ManualHeal<'_> {
                 return Ok(self.finish(HealState::Stopped(error.to_string())));
             }
         }
-        for HealedKey {
-            bucket,
-            key,
-            healthy_drives,
-            ..
-        } in &self.unsent
-        {
-            if let Err(error) = healthy_drives {
+        for healed in &self.unsent {
+            let HealedKey { bucket, key, .. } = healed;
+            if let Some(error) = failure_of(healed) {
                 progress.record_errors(1, format!("{bucket}/{key}: {error}"));
                 self.saved.failed += 1;
             }

@@ -1,6 +1,6 @@
 //! Expiry of abandoned multipart uploads.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,9 @@ use types::Timestamp;
 use crate::runner::checkpoint::LocalCheckpoint;
 use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 
+/// The delay after a set could not be read, unless the interval between passes is shorter.
+const RETRY_DELAY: Duration = Duration::from_secs(60);
+
 /// Periodically aborts the uploads that exceed the maximum age, in the sets assigned to this node.
 pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>) {
     let checkpoint = LocalCheckpoint::<Option<SetPass>>::load(&store, "jobs/upload-expiry").await;
@@ -22,6 +25,7 @@ pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>) {
         pass: checkpoint.get().clone(),
         checkpoint,
         finished: BTreeMap::new(),
+        unreadable: BTreeSet::new(),
     };
     runner.run(JobKind::UploadExpiry, "", job).await;
 }
@@ -42,6 +46,8 @@ struct ExpiryJob<'a> {
     pass: Option<SetPass>,
     /// When the last pass over each set ended.
     finished: BTreeMap<usize, Instant>,
+    /// The sets whose last pass ended early.
+    unreadable: BTreeSet<usize>,
 }
 
 impl Job for ExpiryJob<'_> {
@@ -49,16 +55,22 @@ impl Job for ExpiryJob<'_> {
         loop {
             let config = self.runner.config.current();
             if self.pass.is_none() {
-                let sets = self.store.expirer().assigned_sets().into_iter();
-                let oldest = sets.map(|set| (self.finished.get(&set), set)).min();
-                self.pass = oldest
-                    .filter(|(end, _)| {
-                        end.is_none_or(|end| end.elapsed() >= config.expiry_interval)
+                let sets = self.store.expirer().assigned_sets();
+                let is_due = |set: &usize| {
+                    self.finished.get(set).is_none_or(|end| {
+                        end.elapsed() >= config.expiry_interval
+                            || self.unreadable.contains(set) && end.elapsed() >= RETRY_DELAY
                     })
-                    .map(|(_, set)| SetPass {
-                        set,
-                        ..SetPass::default()
-                    });
+                };
+                progress.set_deferred_retry(sets.iter().any(|set| self.unreadable.contains(set)));
+                let oldest = sets
+                    .into_iter()
+                    .filter(is_due)
+                    .min_by_key(|set| self.finished.get(set));
+                self.pass = oldest.map(|set| SetPass {
+                    set,
+                    ..SetPass::default()
+                });
             }
             if let Some(pass) = &self.pass {
                 progress.set(pass.scanned, Extent::Unknown);
@@ -82,6 +94,11 @@ impl Job for ExpiryJob<'_> {
             .multipart()
             .expire_page(pass.set, &pass.position, cutoff, now)
             .await;
+        if page.is_ok() {
+            self.unreadable.remove(&pass.set);
+        } else {
+            self.unreadable.insert(pass.set);
+        }
         // An unavailable set must not delay the others.
         let page = page.unwrap_or_else(AbortedPage::from);
         if let Some(error) = page.errors.last() {

@@ -10,6 +10,8 @@ use crate::version_pages::{KeyVersion, VersionPages};
 
 /// Number of keys healed concurrently, so that their commits share the drives' group commits.
 const BATCH_SIZE: usize = 16;
+/// A batch ends at this size of its objects, because other heal jobs and a pause wait for it.
+const BATCH_BYTES: u64 = 64 << 20;
 
 /// A key, its newest version, and the result of healing it.
 pub type KeyHealResult = (ObjectKey, RecordHeader, Result<KeyHealReport, Error>);
@@ -75,7 +77,12 @@ impl<'a> HealJob<'a> {
                 dry_run,
                 ..
             } = *self;
-            for (key, header) in self.pending.drain(..self.pending.len().min(BATCH_SIZE)) {
+            let mut bytes = 0;
+            while heals.len() < BATCH_SIZE
+                && bytes < BATCH_BYTES
+                && let Some((key, header)) = self.pending.pop_front()
+            {
+                bytes += header.size;
                 let key = ObjectKey::parse(&key)?;
                 heals.push(async move {
                     let result = if dry_run {

@@ -63,6 +63,8 @@ struct BucketScan {
     /// `None` between scans.
     position: Option<ScanPosition>,
     resume_at: Instant,
+    /// Whether its last page could not be read.
+    is_retrying: bool,
     /// Whether the job's progress includes this scan.
     is_in_pass: bool,
     scanned: u64,
@@ -107,6 +109,7 @@ impl LifecycleJob {
             scan.is_in_pass &= progress.is_in_pass();
             rules.get(bucket) == Some(&scan.rules) && self.sets.contains(set)
         });
+        progress.set_deferred_retry(self.scans.values().any(|scan| scan.is_retrying));
         let known = self.scans.len();
         for &set in &self.sets {
             let saved: Vec<SavedScan> = self.set_checkpoint(set).load();
@@ -182,7 +185,9 @@ impl Job for LifecycleJob {
         };
         let counters = self.store.counters();
         let interval = clock.day.as_duration() / SCANS_PER_DAY;
-        let ExpiryPage { scanned, due, next } = match expirer.scan(&request).await {
+        let page = expirer.scan(&request).await;
+        scan.is_retrying = page.is_err();
+        let ExpiryPage { scanned, due, next } = match page {
             Ok(page) => page,
             // Not an error of the step, which would delay the other scans.
             Err(error) => {
@@ -256,6 +261,7 @@ impl BucketScan {
             rules: rules.clone(),
             position: saved.and_then(|scan| ScanPosition::parse(&scan.position)),
             resume_at: Instant::now(),
+            is_retrying: false,
             is_in_pass: false,
             scanned: saved.map_or(0, |scan| scan.scanned),
             changes: saved.map_or(0, |scan| scan.changes),

@@ -12,7 +12,7 @@ use support::Backoff;
 use tokio::time::{Instant, sleep};
 
 use crate::runner::checkpoint::{IndexPosition, LocalCheckpoint};
-use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
+use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step, save_checkpoint};
 
 /// The longest delay after passes that moved nothing, for example because of an offline drive or an
 /// open upload.
@@ -158,17 +158,18 @@ impl Job for RelocationJob<'_> {
         } else {
             self.backoff.reset();
         }
-        self.checkpoint(progress).await?;
+        save_checkpoint(self, progress).await;
         self.finish_slots(stats).await?;
         Ok(Step::PassFinished)
     }
 
     async fn checkpoint(&mut self, progress: &Progress) -> Result<(), JobError> {
         let position = self.pass.as_ref().map(RelocationPass::position);
-        self.checkpoint
+        let saved = self
+            .checkpoint
             .save(self.store, IndexPosition::new(position, progress))
-            .await?;
+            .await;
         self.report_moves().await;
-        Ok(())
+        saved
     }
 }

@@ -99,10 +99,12 @@ impl Drop for Registration<'_> {
     fn drop(&mut self) {
         self.progress.finish_pass();
         *self.group.last_ended.lock() = Arc::clone(self.progress);
-        self.group
-            .jobs
-            .lock()
-            .retain(|job| !Arc::ptr_eq(job, self.progress));
+        let mut jobs = self.group.jobs.lock();
+        jobs.retain(|job| !Arc::ptr_eq(job, self.progress));
+        if jobs.is_empty() {
+            // A later job must not wait for the step of one that was stopped.
+            *self.group.last_step.lock() = None;
+        }
     }
 }
 
@@ -248,7 +250,7 @@ impl JobRunner {
 }
 
 /// A failure does not stop the job: it only repeats more work after a crash.
-async fn save_checkpoint(job: &mut impl Job, progress: &Progress) {
+pub(crate) async fn save_checkpoint(job: &mut impl Job, progress: &Progress) {
     let saved = timeout(CHECKPOINT_TIMEOUT, job.checkpoint(progress)).await;
     if let Err(error) = saved.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         progress.record_errors(1, format!("failed to save the checkpoint: {error}"));

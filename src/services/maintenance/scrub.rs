@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::config::MaintenanceConfig;
 use crate::heal_scan::{step_scan, wait_for_leases};
 use crate::runner::checkpoint::{IndexPosition, LocalCheckpoint};
-use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
+use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step, save_checkpoint};
 use crate::stats::MaintenanceStats;
 
 /// Minimum time between two scrubs.
@@ -63,7 +63,7 @@ impl Job for ScrubJob<'_> {
             let IndexPosition { position, done } = self.checkpoint.get().unfinished.clone();
             if position.is_none() {
                 // Restarts must not postpone the first scrub.
-                self.checkpoint(progress).await?;
+                save_checkpoint(self, progress).await;
                 let now = self.runner.environment.now().as_secs();
                 let finished_secs = self.finished_secs;
                 let delay = |config: &MaintenanceConfig| {

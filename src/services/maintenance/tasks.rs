@@ -504,6 +504,44 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn newest_copy_of_a_checkpoint_is_loaded() {
+        let drives = memory_drives();
+        let store = store(&drives, 1);
+        let load = || crate::LocalCheckpoint::<u8>::load(&store, "job");
+        let mut checkpoint = load().await;
+        checkpoint.save(&store, 2).await.unwrap();
+        drives
+            .iter()
+            .for_each(|drive| drive.inject_fault(Fault::Offline));
+        assert!(checkpoint.save(&store, 1).await.is_err());
+        drives[1].clear_fault(Fault::Offline);
+        checkpoint.save(&store, 1).await.unwrap();
+        drives[0].clear_fault(Fault::Offline);
+        assert_eq!(*load().await.get(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn upload_expiry_reports_and_retries_an_unreadable_set() {
+        let drives = memory_drives();
+        drives
+            .iter()
+            .for_each(|drive| drive.inject_fault(Fault::Offline));
+        let maintenance = Maintenance::start(store(&drives, 1), test_config());
+        let state = || {
+            maintenance.runner().report(&|_| None)[JobKind::UploadExpiry as usize].jobs[0]
+                .state
+                .name()
+        };
+        sleep_secs(30).await;
+        assert_eq!(state(), "retrying");
+        drives
+            .iter()
+            .for_each(|drive| drive.clear_fault(Fault::Offline));
+        sleep_secs(90).await;
+        assert_eq!(state(), "idle");
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn stop_releases_store() {
         let drives = memory_drives();
         let store = store(&drives, 1);

@@ -86,6 +86,9 @@ impl Candidate {
 
     async fn poll(&mut self, link: &Link) -> Result<(), store::Error> {
         if self.outcome.is_none() && self.next_poll <= Instant::now() {
+            // The target may have been offline while the job was paused or throttled.
+            let overdue = std::mem::replace(&mut self.next_poll, Instant::now()).elapsed();
+            self.waiting_since += overdue.saturating_sub(POLL_INTERVAL_MAX);
             self.outcome = match link.examine(self).await {
                 Err(store::Error::Damaged) => Some(Examined::Failed),
                 outcome => outcome?,

@@ -33,17 +33,27 @@ impl IndexPosition {
 pub struct LocalCheckpoint<T> {
     key: &'static str,
     value: T,
+    /// Counts the writes. A drive that was offline or full has a lower number.
+    sequence: u64,
+    /// Whether no drive stored the last write.
+    is_unsaved: bool,
 }
 
 impl<T: Default + PartialEq + Serialize + DeserializeOwned + Send> LocalCheckpoint<T> {
     /// Reads the checkpoint with this metadata key, which must not be a prefix of another.
     pub fn load<'a>(store: &'a Store, key: &'static str) -> BoxFuture<'a, Self> {
         Box::pin(async move {
-            let stored = store.load_checkpoint(key).await;
-            let value = stored.and_then(|json| serde_json::from_slice(&json).ok());
+            let copies = store.load_checkpoint_copies(key).await;
+            let (sequence, value) = copies
+                .iter()
+                .filter_map(|json| serde_json::from_slice::<(u64, T)>(json).ok())
+                .max_by_key(|(sequence, _)| *sequence)
+                .unwrap_or_default();
             Self {
                 key,
-                value: value.unwrap_or_default(),
+                value,
+                sequence,
+                is_unsaved: false,
             }
         })
     }
@@ -54,16 +64,25 @@ impl<T: Default + PartialEq + Serialize + DeserializeOwned + Send> LocalCheckpoi
     }
 
     /// Writes `value`, unless it is unchanged.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no drive stored it. [`Self::get`] returns it nevertheless.
     pub fn save<'a>(
         &'a mut self,
         store: &'a Store,
         value: T,
     ) -> BoxFuture<'a, Result<(), JobError>> {
         Box::pin(async move {
-            if value != self.value {
-                let json = serde_json::to_vec(&value)?;
-                self.value = value;
-                store.save_checkpoint(self.key, json).await;
+            if value == self.value && !self.is_unsaved {
+                return Ok(());
+            }
+            self.sequence += 1;
+            let json = serde_json::to_vec(&(self.sequence, &value))?;
+            self.value = value;
+            self.is_unsaved = !store.save_checkpoint(self.key, json).await;
+            if self.is_unsaved {
+                return Err("all drives of this node are offline or full".into());
             }
             Ok(())
         })

@@ -58,6 +58,7 @@ struct ProgressState {
     extent: Extent,
     waiting_for: Option<&'static str>,
     is_retrying: bool,
+    has_deferred_retry: bool,
     last_error: Option<(Instant, String)>,
 }
 
@@ -116,6 +117,11 @@ impl Progress {
     /// Reports what the job needs before its next step, as a noun phrase.
     pub fn set_waiting(&self, waiting_for: &'static str) {
         self.state.lock().waiting_for = Some(waiting_for);
+    }
+
+    /// Reports whether a part of the work has failed, and was deferred so that the rest can proceed.
+    pub(crate) fn set_deferred_retry(&self, has_deferred_retry: bool) {
+        self.state.lock().has_deferred_retry = has_deferred_retry;
     }
 
     /// Counts failed items that do not interrupt the pass. Does nothing for a `count` of 0.
@@ -185,9 +191,10 @@ impl Progress {
         estimate: &dyn Fn(&Extent) -> Option<u64>,
     ) -> JobStatus {
         let current = self.state.lock().clone();
+        let is_retrying = current.is_retrying || current.has_deferred_retry;
         let (state, rate) = match current.pass {
             _ if is_paused => (JobState::Paused, 0.0),
-            _ if current.is_retrying => (JobState::Retrying, 0.0),
+            _ if is_retrying => (JobState::Retrying, 0.0),
             _ if current.waiting_for.is_some() => (JobState::Waiting, 0.0),
             Some(Pass {
                 periods: [(since, items), _],
@@ -206,9 +213,7 @@ impl Progress {
         JobStatus {
             target: self.target.clone(),
             state,
-            has_work: current.pass.is_some()
-                || current.waiting_for.is_some()
-                || current.is_retrying,
+            has_work: current.pass.is_some() || current.waiting_for.is_some() || is_retrying,
             waiting_for: current.waiting_for.map(str::to_owned),
             done: current.done,
             total,

@@ -178,6 +178,24 @@ async fn higher_speed_shortens_the_current_delay() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn new_job_does_not_inherit_the_delay_of_a_cancelled_one() {
+    let fixture = Fixture::new();
+    let job = JobKind::Scrub;
+    let slow = fixture.spawn(
+        job,
+        FakeJob {
+            step_time: Duration::from_secs(30),
+            ..FakeJob::default()
+        },
+    );
+    fixture.measure([job]).await;
+    slow.abort();
+    slow.await.unwrap_err();
+    fixture.spawn(job, FakeJob::default());
+    assert_eq!(fixture.measure([job]).await, [5]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn pause_saves_the_position_and_does_not_lower_the_rate() {
     let fixture = Fixture::new();
     let job = JobKind::Heal;

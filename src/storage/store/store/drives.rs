@@ -41,9 +41,9 @@ impl Store {
         }
     }
 
-    /// Stores a small value on the drives for use after a restart. This is best effort, so the
-    /// value may be lost.
-    pub fn save_checkpoint(&self, name: &'static str, value: Vec<u8>) -> BoxFuture<'_, ()> {
+    /// Stores a small value on the drives for use after a restart. Returns whether any drive
+    /// stored it. The others keep an older value.
+    pub fn save_checkpoint(&self, name: &'static str, value: Vec<u8>) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let write = MetaWrite {
                 key: Bytes::from_static(name.as_bytes()),
@@ -53,9 +53,11 @@ impl Store {
             let drives = self.sets.iter().flat_map(|set| &set.drives);
             let drives = drives.filter(|drive| drive.status() != Status::Full);
             let replies = drives.map(|drive| drive.meta_write(vec![write.clone()]));
-            for error in join_all(replies).await.into_iter().filter_map(Result::err) {
+            let results = join_all(replies).await;
+            for error in results.iter().filter_map(|result| result.as_ref().err()) {
                 tracing::debug!(name, %error, "failed to save checkpoint on drive");
             }
+            results.iter().any(Result::is_ok)
         })
     }
 
@@ -68,14 +70,16 @@ impl Store {
     }
 
     /// Returns the checkpoint with this name from every local drive that has one.
-    pub(crate) async fn load_checkpoint_copies(&self, name: &'static str) -> Vec<Bytes> {
-        let mut values = Vec::new();
-        for drive in self.sets.iter().flat_map(|set| &set.drives) {
-            let found = drive.meta_scan(Bytes::from_static(name.as_bytes())).await;
-            let first = found.ok().and_then(|found| found.into_iter().next());
-            values.extend(first.map(|(_, value)| value));
-        }
-        values
+    pub fn load_checkpoint_copies(&self, name: &'static str) -> BoxFuture<'_, Vec<Bytes>> {
+        Box::pin(async move {
+            let mut values = Vec::new();
+            for drive in self.sets.iter().flat_map(|set| &set.drives) {
+                let found = drive.meta_scan(Bytes::from_static(name.as_bytes())).await;
+                let first = found.ok().and_then(|found| found.into_iter().next());
+                values.extend(first.map(|(_, value)| value));
+            }
+            values
+        })
     }
 
     /// Sends pending commit watermarks to the drives.

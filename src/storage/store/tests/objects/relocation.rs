@@ -746,7 +746,11 @@ async fn resumed_pass_finishes_no_slot() {
 async fn slot_that_starts_moving_behind_the_pass_is_not_finished() {
     let fixtures = [0, 0, 1].map(|pool| (Fixture::new(2, 2), pool));
     let sets = fixtures.iter().map(|(set, pool)| set.set_config(*pool));
-    let store = Store::new(deployment(), sets.collect(), store::StoreServices::fixture());
+    let store = Store::new(
+        deployment(),
+        sets.collect(),
+        store::StoreServices::fixture(),
+    );
     grant(&store, 1);
     let mut pass = store.relocator().pass(None);
     pass.step().await;
