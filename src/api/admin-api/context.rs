@@ -1,6 +1,7 @@
 //! The context passed to admin route handlers. It holds the proof of authorization.
 
 pub(crate) mod delegation;
+pub(crate) mod deployment;
 pub(crate) mod read_only;
 
 use std::sync::{Arc, Weak};
@@ -23,7 +24,7 @@ use tokio::task::spawn_blocking;
 use types::Timestamp;
 use zeroize::Zeroizing;
 
-use crate::deployment::Deployment;
+use crate::context::deployment::Deployment;
 use crate::providers::ldap::LdapProvider;
 use crate::request::from_json;
 use crate::response::{AdminResponse, map_propose_error, raw_json_response, to_json};

@@ -22,7 +22,6 @@ mod buckets;
 mod cluster;
 mod config;
 mod context;
-mod deployment;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod iam;
@@ -38,7 +37,7 @@ mod sts;
 mod unsupported;
 
 pub use context::AdminContext;
-pub use deployment::Deployment;
+pub use context::deployment::Deployment;
 pub use iam::account::describe_account;
 pub use kms::batch::{batch_job_metrics, notify_finished_jobs};
 pub use kms::master_keys::cached_kms_status;

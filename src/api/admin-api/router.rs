@@ -34,7 +34,7 @@ use self::op::{BODY_MAX, Op};
 use crate::context;
 use crate::context::AdminContext;
 use crate::context::delegation::CredentialLimits;
-use crate::deployment::Deployment;
+use crate::context::deployment::Deployment;
 use crate::iam::links::LinkOp;
 use crate::iam::sessions::RevokeRequest;
 use crate::iam::{groups, policies, root, service_accounts, sessions, users};

@@ -351,7 +351,8 @@ fn unlisted_stubs(files: &[Source]) -> Vec<String> {
 
 /// The folders that may have ignored tests, and the reasons that those tests may give. `scripts/test
 /// --full` or `scripts/soak` runs them, unless they are tools.
-const IGNORED_TESTS: [(&str, &str); 4] = [
+const IGNORED_TESTS: [(&str, &str); 5] = [
+    ("src/cluster/cluster-state/", "a tool; see golden/README.md"),
     ("src/storage/drive/", "needs root"),
     ("src/storage/store/tests/objects/", "scripts/soak races"),
     (
