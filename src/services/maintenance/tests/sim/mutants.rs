@@ -56,20 +56,23 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
         27_000_000_106,
     ),
     (Mutant::Disabled(ProtocolRule::NewestFirst), 1),
-    (Mutant::Disabled(ProtocolRule::NeverAbandonCommit), 2874),
+    (
+        Mutant::Disabled(ProtocolRule::NeverAbandonCommit),
+        477_000_002_874,
+    ),
     (
         Mutant::Disabled(ProtocolRule::CountOnlySuccesses),
         6_000_000_092,
     ),
     (Mutant::Disabled(ProtocolRule::FailureIsNotAbsence), 1),
     (Mutant::Disabled(ProtocolRule::NoPartialListing), 265),
-    (Mutant::Disabled(ProtocolRule::ListByQuorum), 106),
+    (Mutant::Disabled(ProtocolRule::ListByQuorum), 14_000_000_106),
     (Mutant::Disabled(ProtocolRule::RepairCorruption), 61),
-    (Mutant::AcceptAnyFence, 7_000_000_295),
+    (Mutant::AcceptAnyFence, 36_000_000_295),
     (Mutant::DropOlder, 3),
     (Mutant::DropTombstones, 3),
-    (Mutant::RestartInEpoch, 10),
-    (Mutant::AckEarly, 7_000_000_029),
+    (Mutant::RestartInEpoch, 10_000_000_010),
+    (Mutant::AckEarly, 18_000_000_029),
     (Mutant::NoSync, 3),
     (Mutant::VoteNotSynced, 9),
     (Mutant::VersioningWithoutSync, 2_000_000_033),
@@ -90,15 +93,15 @@ pub(crate) const CAUGHT_BY_QUEUE: &[(Mutant, u64)] = &[
     (Mutant::Disabled(ProtocolRule::QueueDropNeedsProof), 0),
     (
         Mutant::Disabled(ProtocolRule::QueueLoadsBeforeDelivery),
-        1_000_000_005,
+        14_000_000_005,
     ),
     (
         Mutant::Disabled(ProtocolRule::QueueFollowsRecord),
-        9_000_000_003,
+        30_000_000_003,
     ),
     (
         Mutant::Disabled(ProtocolRule::QueueMovesWithSlot),
-        6_000_000_013,
+        43_000_000_013,
     ),
 ];
 
