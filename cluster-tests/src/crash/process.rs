@@ -133,7 +133,11 @@ impl ServerProcess {
             .open(self.log_path())?;
         if self.tracer == FAKE_SYNC_TRACER {
             // The server would detect the lost writes and exit, but the oracle has to find them.
-            fs::remove_dir_all(self.dir.join(".sarsen"))?;
+            // A process that was killed during startup may not have created it again.
+            let records = self.dir.join(".sarsen");
+            if records.exists() {
+                fs::remove_dir_all(records)?;
+            }
         }
         let mut tracer_args = self.tracer.iter().map(OsStr::new);
         let mut command = match tracer_args.next() {
