@@ -150,7 +150,7 @@ impl ControlChange {
     ///
     /// # Errors
     ///
-    /// Returns a message for the operator.
+    /// Fails if a percentage is out of range, or the job cannot be paused.
     pub fn validate(self) -> Result<(), String> {
         let check_range = |name, percent: Option<u32>, max| {
             if percent.is_some_and(|percent| !(1..=max).contains(&percent)) {
