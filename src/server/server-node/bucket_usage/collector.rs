@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster_state::{ClusterState, Pools};
 use drive::UsageCounters;
 use futures_util::future::{BoxFuture, join, join_all};
+use maintenance::LocalCheckpoint;
 use proto::admin::{DriveUsageRequest, DriveUsageResponse};
 use store::Store;
 use tokio::sync::watch;
@@ -188,14 +189,6 @@ fn live_peers(admin_client: Option<&NodeAdminClient>) -> Vec<NodeId> {
     peers.map(|member| member.node).collect()
 }
 
-/// Publishes the stored snapshot, unless there is a better one by now.
-async fn load_checkpoint(store: &Store, sender: &watch::Sender<UsageSnapshot>) {
-    let stored = store.load_checkpoint(CHECKPOINT_KEY).await;
-    if let Some(stored) = stored.and_then(|stored| serde_json::from_slice(&stored).ok()) {
-        sender.send_if_modified(|known| (known.counted_ms == 0).then(|| *known = stored).is_some());
-    }
-}
-
 /// Keeps the snapshot current whenever this node is the leader or the only node. Never returns.
 pub fn run_collector(
     cluster_state: Arc<ClusterState>,
@@ -208,7 +201,7 @@ pub fn run_collector(
         let mut collector = Collector::default();
         let mut is_first_round = true;
         let mut saved_at = Instant::now();
-        let mut saved_ms = 0;
+        let mut checkpoint = LocalCheckpoint::<UsageSnapshot>::load(&store, CHECKPOINT_KEY).await;
         loop {
             let state = cluster_state.view();
             let mut pause = ROUND_INTERVAL;
@@ -231,15 +224,17 @@ pub fn run_collector(
             drop(state);
             let snapshot = sender.borrow().clone();
             if std::mem::take(&mut is_first_round) && snapshot.counted_ms == 0 {
-                load_checkpoint(&store, &sender).await;
-            } else if collector.until.is_some()
-                && snapshot.counted_ms != saved_ms
-                && saved_at.elapsed() >= CHECKPOINT_INTERVAL
-                && let Ok(text) = serde_json::to_vec(&snapshot)
-            {
+                // A better snapshot may have arrived by now.
+                sender.send_if_modified(|known| {
+                    (known.counted_ms == 0)
+                        .then(|| known.clone_from(checkpoint.get()))
+                        .is_some()
+                });
+            } else if collector.until.is_some() && saved_at.elapsed() >= CHECKPOINT_INTERVAL {
                 saved_at = Instant::now();
-                saved_ms = snapshot.counted_ms;
-                store.save_checkpoint(CHECKPOINT_KEY, text).await;
+                if let Err(error) = checkpoint.save(&store, snapshot).await {
+                    tracing::debug!(%error, "failed to save the usage snapshot");
+                }
             }
             sleep(pause).await;
         }

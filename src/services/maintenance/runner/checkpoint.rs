@@ -80,6 +80,8 @@ impl<T: Default + PartialEq + Serialize + DeserializeOwned + Send> LocalCheckpoi
             self.sequence += 1;
             let json = serde_json::to_vec(&(self.sequence, &value))?;
             self.value = value;
+            // The caller may cancel the write.
+            self.is_unsaved = true;
             self.is_unsaved = !store.save_checkpoint(self.key, json).await;
             if self.is_unsaved {
                 return Err("all drives of this node are offline or full".into());

@@ -61,14 +61,6 @@ impl Store {
         })
     }
 
-    /// Returns the checkpoint with this name from the first drive that has one.
-    pub fn load_checkpoint(&self, name: &'static str) -> BoxFuture<'_, Option<Vec<u8>>> {
-        Box::pin(async move {
-            let values = self.load_checkpoint_copies(name).await;
-            values.first().map(|value| value.to_vec())
-        })
-    }
-
     /// Returns the checkpoint with this name from every local drive that has one.
     pub fn load_checkpoint_copies(&self, name: &'static str) -> BoxFuture<'_, Vec<Bytes>> {
         Box::pin(async move {

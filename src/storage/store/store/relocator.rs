@@ -139,11 +139,6 @@ pub struct Relocator<'a> {
 }
 
 impl<'a> Relocator<'a> {
-    /// Returns whether any slot is relocating.
-    pub fn is_relocating(self) -> bool {
-        self.store.pools.is_relocating()
-    }
-
     /// Returns whether this process holds a relocating slot.
     pub fn has_work(self) -> bool {
         let has_work = |set: &Arc<ErasureSet>| {
@@ -152,7 +147,7 @@ impl<'a> Relocator<'a> {
                 .iter()
                 .any(|lease| is_outgoing(set, lease))
         };
-        self.is_relocating() && self.store.sets.iter().any(has_work)
+        self.store.pools.is_relocating() && self.store.sets.iter().any(has_work)
     }
 
     /// Creates a pass that starts at the beginning, or at the position of an earlier one.
