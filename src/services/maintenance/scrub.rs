@@ -1,12 +1,18 @@
 //! The scrub, which periodically reads and verifies every shard at a low duty cycle.
+//!
+//! A node's pass covers the slots that it held at the end of its last pass or at the start of this
+//! one, even if their leases move. The nodes' passes start at different times and are at different
+//! keys, so a slot that followed its lease could be skipped by both nodes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
 use serde::{Deserialize, Serialize};
-use store::{HealDepth, HealScan, Store};
+use store::{HealScan, Store};
 use tokio::time::{Instant, sleep};
+use types::Slot;
 
 use crate::config::MaintenanceConfig;
 use crate::heal_scan::{step_scan, wait_for_leases};
@@ -25,6 +31,8 @@ struct ScrubCheckpoint {
     /// The end of the last scrub, in Unix seconds.
     finished_secs: Option<u64>,
     unfinished: IndexPosition,
+    /// The slots of the unfinished scrub, or else those held at the end of the last one.
+    slots: BTreeSet<u16>,
 }
 
 /// Runs scrubs forever.
@@ -37,6 +45,7 @@ pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>, stats: Arc<Ma
         store: &store,
         stats: &stats,
         finished_secs: checkpoint.get().finished_secs.unwrap_or(now),
+        slots: checkpoint.get().slots.clone(),
         checkpoint,
         scan: None,
         known_offline: 0,
@@ -50,6 +59,7 @@ struct ScrubJob<'a> {
     stats: &'a MaintenanceStats,
     checkpoint: LocalCheckpoint<ScrubCheckpoint>,
     finished_secs: u64,
+    slots: BTreeSet<u16>,
     scan: Option<HealScan>,
     /// The number of offline drives that the scrub no longer waits for.
     known_offline: usize,
@@ -74,11 +84,11 @@ impl Job for ScrubJob<'_> {
             }
             progress.set(done, Extent::LeasedKeys);
             wait_for_leases(self.store, AVAILABILITY_TIMEOUT, poll_interval, progress).await;
-            self.scan = Some(
-                self.store
-                    .healer()
-                    .scan(HealDepth::Shards, position.as_deref()),
-            );
+            if position.is_none() {
+                self.slots.extend(held_slots(self.store));
+            }
+            let slots = self.slots.iter().copied().map(Slot::new).collect();
+            self.scan = Some(self.store.healer().scrub(slots, position.as_deref()));
             self.known_offline = 0;
         }
         // Bounded, because verifying the remaining shards matters most while a drive is dead.
@@ -114,6 +124,7 @@ impl Job for ScrubJob<'_> {
             "scrub finished"
         );
         self.scan = None;
+        self.slots = held_slots(self.store);
         self.finished_secs = self.runner.environment.now().as_secs();
         Ok(Step::PassFinished)
     }
@@ -122,9 +133,16 @@ impl Job for ScrubJob<'_> {
         let value = ScrubCheckpoint {
             finished_secs: Some(self.finished_secs),
             unfinished: IndexPosition::new(self.scan.as_ref().map(HealScan::position), progress),
+            slots: self.slots.clone(),
         };
         self.checkpoint.save(self.store, value).await
     }
+}
+
+fn held_slots(store: &Store) -> BTreeSet<u16> {
+    (0..Slot::COUNT)
+        .filter(|slot| store.holds_lease(Slot::new(*slot)))
+        .collect()
 }
 
 /// Returns the delay until the next scrub. It never exceeds `interval`, even if the clock was set

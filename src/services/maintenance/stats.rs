@@ -190,7 +190,16 @@ impl MaintenanceStats {
 
     pub(crate) fn record_scrub_end(&self, scan_stats: &ScanStats) {
         self.scrubs.fetch_add(1, Ordering::Relaxed);
-        self.set_damage_gauges(scan_stats);
+        if scan_stats.complete {
+            self.set_damage_gauges(scan_stats);
+        } else {
+            // The damage may be in the keys before a restart, which these figures omit.
+            self.undecidable
+                .fetch_max(scan_stats.undecidable, Ordering::Relaxed);
+            self.lost.fetch_max(scan_stats.lost, Ordering::Relaxed);
+            self.unhealed
+                .fetch_max(scan_stats.unhealed, Ordering::Relaxed);
+        }
     }
 
     fn set_damage_gauges(&self, scan_stats: &ScanStats) {

@@ -6,7 +6,8 @@
 //! epochs are committed and on every drive.
 //!
 //! A scan covers only the slots that this process holds. Other leaseholders run their own. Within
-//! those, its [`ScanScope`] may omit the records that are known to be on all drives.
+//! those, its [`ScanScope`] may omit the records that are known to be on all drives. A scrub
+//! takes days, during which leases move, so it keeps its slots; see [`HealScan::with_slots`].
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
@@ -30,6 +31,7 @@ use crate::set::fences::raise_fences;
 use crate::set::file_check::FileSampler;
 use crate::set::leaseholder::Lease;
 use crate::set::{ErasureSet, QuorumRole};
+use crate::store::healer::heal_tracked;
 
 /// The maximum number of keys compared in one step.
 const MAX_KEYS_PER_STEP: usize = 512;
@@ -44,7 +46,7 @@ const QUEUE_REPAIR_RETRIES: usize = 3;
 /// The statistics of a heal scan or scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScanStats {
-    /// Record keys found in the slots that this process holds.
+    /// Record keys found in the slots of the scan.
     pub keys: u64,
     /// Keys that were passed to heal, for example because the drives differ.
     pub examined: u64,
@@ -88,6 +90,8 @@ pub struct HealScan {
     depth: HealDepth,
     /// Whether to omit the records that heal watermarks cover.
     changes_only: bool,
+    /// The slots to scan, if they are not those that this process holds.
+    slots: Option<Vec<Slot>>,
     /// Whether the scope of any set so far omitted records.
     is_partial: bool,
     /// The index of the current set.
@@ -226,6 +230,7 @@ impl HealScan {
             sets: sets.to_vec(),
             depth,
             changes_only: false,
+            slots: None,
             is_partial: false,
             set,
             progress: None,
@@ -243,6 +248,13 @@ impl HealScan {
     /// Makes the scan omit the records that heal watermarks cover.
     pub(crate) fn changes_only(mut self) -> Self {
         self.changes_only = true;
+        self
+    }
+
+    /// Makes a scrub cover exactly these slots. The keys of a slot that another node holds are
+    /// verified by that node.
+    pub(crate) fn with_slots(mut self, slots: Vec<Slot>) -> Self {
+        self.slots = Some(slots);
         self
     }
 
@@ -294,11 +306,6 @@ impl HealScan {
                 Some(progress) => progress,
                 None => self.start_set(&set).await,
             };
-            if self.depth == HealDepth::Shards {
-                // A scrub takes days, during which leases move.
-                let leases = set.leaseholder.leases();
-                progress.scope.follow_leases(&mut progress.union, &leases);
-            }
             let (keys_to_heal, ended) = self.next_keys(&set, &mut progress).await;
             let heals = keys_to_heal
                 .iter()
@@ -307,7 +314,9 @@ impl HealScan {
                 self.stats.examined += 1;
                 match report {
                     // The lease has moved, so the new leaseholder scans the key.
-                    Err(_) if slot.is_some_and(|slot| !set.leaseholder.holds(slot)) => {}
+                    Err(_)
+                        if self.slots.is_none()
+                            && slot.is_some_and(|slot| !set.leaseholder.holds(slot)) => {}
                     Ok(report) => {
                         self.stats.add_report(&report);
                         progress.stale = progress.stale.union(report.stale_after);
@@ -368,7 +377,8 @@ impl HealScan {
                 }
                 continue;
             };
-            if !progress.scope.contains(slot) || !set.leaseholder.holds(slot) {
+            let has_moved = self.slots.is_none() && !set.leaseholder.holds(slot);
+            if !progress.scope.contains(slot) || has_moved {
                 continue;
             }
             self.stats.keys += 1;
@@ -411,7 +421,9 @@ impl HealScan {
         let committed = committed.collect();
         let check_all_files = self.depth == HealDepth::Shards
             || from_start && set.full_file_check.take_due(set.offline_count() == 0);
-        let scope = if self.changes_only && !check_all_files {
+        let scope = if let Some(slots) = &self.slots {
+            ScanScope::of_slots(slots.iter().copied())
+        } else if self.changes_only && !check_all_files {
             ScanScope::changes(set, &held).await
         } else {
             ScanScope::full(&held)
@@ -555,6 +567,14 @@ impl HealScan {
         let Some((record_key, slot)) = parsed else {
             return (None, Err(Error::Damaged));
         };
+        if self.slots.is_some() {
+            let report = heal_tracked(set, record_key, *slot, self.depth).await;
+            if report.is_err() && !set.leaseholder.holds(*slot) {
+                // The queue retries until the leaseholder responds.
+                set.heal_queue.push(record_key, *slot, self.depth);
+            }
+            return (Some(*slot), report);
+        }
         let healing = heal(set, record_key, *slot, self.depth, HealMode::Repair);
         let tracked = set
             .under_replicated

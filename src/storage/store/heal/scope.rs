@@ -23,9 +23,12 @@ pub(super) struct ScanScope {
 impl ScanScope {
     /// Returns the scope with all records of the leased slots.
     pub(super) fn full(leases: &[Lease]) -> Self {
-        let marks = leases
-            .iter()
-            .map(|lease| (lease.fence.slot, SequenceNumber::ZERO));
+        Self::of_slots(leases.iter().map(|lease| lease.fence.slot))
+    }
+
+    /// Returns the scope with all records of these slots.
+    pub(super) fn of_slots(slots: impl Iterator<Item = Slot>) -> Self {
+        let marks = slots.map(|slot| (slot, SequenceNumber::ZERO));
         Self {
             marks: Arc::new(marks.collect()),
             offline: DriveMask::NONE,
@@ -74,18 +77,9 @@ impl ScanScope {
 
     /// Starts scanning the scope at the index key `position`.
     pub(super) fn scan(&self, set: &Arc<ErasureSet>, position: Vec<u8>) -> UnionScan {
-        let mut union = UnionScan::new(set, position).without(self.offline);
-        union.restrict(Arc::clone(&self.marks));
-        union
-    }
-
-    /// Changes the scope of a running scan to all records of the leased slots.
-    pub(super) fn follow_leases(&mut self, union: &mut UnionScan, leases: &[Lease]) {
-        let current = Self::full(leases);
-        if current.marks != self.marks {
-            union.restrict(Arc::clone(&current.marks));
-            *self = current;
-        }
+        UnionScan::new(set, position)
+            .without(self.offline)
+            .above(Arc::clone(&self.marks))
     }
 
     /// Returns whether the scope includes any records of a slot.

@@ -166,16 +166,10 @@ impl UnionScan {
         self
     }
 
-    /// Continues from the current position with the records above `marks`.
-    pub(crate) fn restrict(&mut self, marks: Arc<HealWatermarks>) {
+    /// Limits a scan that has not started to the records above `marks`.
+    pub(crate) fn above(mut self, marks: Arc<HealWatermarks>) -> Self {
         self.above = Some(marks);
-        for (cursor, _) in &mut self.cursors {
-            cursor.offset = 0;
-            cursor.page = ScanPage {
-                next: Some(self.position.clone()),
-                ..ScanPage::default()
-            };
-        }
+        self
     }
 
     /// Returns the index key at which to resume.

@@ -143,7 +143,7 @@ impl<'a> Healer<'a> {
         Box::pin(async move {
             for set in &self.store.sets {
                 if let Some((record_key, slot)) = set.under_replicated.take_urgent() {
-                    return Some(heal_queued(set, &record_key, slot, HealDepth::Records).await);
+                    return Some(heal_tracked(set, &record_key, slot, HealDepth::Records).await);
                 }
             }
             for set in &self.store.sets {
@@ -156,7 +156,7 @@ impl<'a> Healer<'a> {
                         set.heal_queue.request_scan();
                         continue;
                     }
-                    let report = heal_queued(set, record_key, *slot, depth).await;
+                    let report = heal_tracked(set, record_key, *slot, depth).await;
                     let is_remote = !set.leaseholder.holds(*slot);
                     if is_remote && depth == HealDepth::Shards {
                         set.record_remote_heal_result(record_key, &report);
@@ -209,6 +209,12 @@ impl<'a> Healer<'a> {
             depth,
             position,
         )
+    }
+
+    /// Creates a scrub of `slots`, whichever nodes hold them. It resumes from the `position` of an
+    /// earlier scrub of the same slots, if one is given.
+    pub fn scrub(self, slots: Vec<Slot>, position: Option<&[u8]>) -> HealScan {
+        self.scan(HealDepth::Shards, position).with_slots(slots)
     }
 
     /// Creates a heal scan that omits the records that are known to be on all drives.
@@ -469,8 +475,8 @@ async fn heal_on_leaseholder(
     }
 }
 
-/// Heals a locally queued key on its current leaseholder and updates the under-replicated list.
-async fn heal_queued(
+/// Heals a key on its current leaseholder and updates the under-replicated list.
+pub(crate) async fn heal_tracked(
     set: &Arc<ErasureSet>,
     record_key: &Arc<RecordKey>,
     slot: Slot,
