@@ -14,6 +14,8 @@ pub struct Plan {
     pub gates: Gates,
     /// Whether to end after staging.
     pub dry_run: bool,
+    /// See [`Rollout::caller_node`].
+    pub caller_node: Option<u64>,
     /// The current time in Unix milliseconds.
     pub now_ms: u64,
 }
@@ -159,6 +161,7 @@ impl RolloutState {
             goal: plan.goal,
             gates: plan.gates,
             dry_run: plan.dry_run,
+            caller_node: plan.caller_node,
             started_ms: plan.now_ms,
             status,
             is_staged: status != Status::Staging,

@@ -52,6 +52,9 @@ pub struct Rollout {
     pub gates: Gates,
     /// Whether it ends after staging.
     pub dry_run: bool,
+    /// The node on which a client waits for the result of the first restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub caller_node: Option<u64>,
     /// The start time in Unix milliseconds. Informational only.
     pub started_ms: u64,
     /// Its overall state.
@@ -76,9 +79,18 @@ impl Rollout {
         matches!(self.status, Status::Staging | Status::Running) || self.turn().is_some()
     }
 
+    /// Returns whether a node has changed to the target version and passed its verification.
+    pub fn has_changed_a_node(&self) -> bool {
+        self.goal.target().is_some_and(|target| {
+            let mut nodes = self.nodes.values();
+            nodes.any(|node| node.phase == Phase::Done && node.from_version != target.version)
+        })
+    }
+
     /// Returns the node that has its turn, or else the next one: a failed node first, then one
-    /// whose turn was withdrawn, and the Raft leader last.
+    /// whose turn was withdrawn, and the Raft leader last. The caller's node does not go first.
     pub fn next_node(&self, leader: Option<u64>) -> Option<u64> {
+        let caller_node = self.caller_node.filter(|_| !self.has_changed_a_node());
         let waiting = self
             .nodes
             .iter()
@@ -88,6 +100,7 @@ impl Rollout {
                 !node.phase.is_turn(),
                 node.phase != Phase::Failed,
                 node.incarnation == 0,
+                Some(**id) == caller_node,
                 Some(**id) == leader,
             )
         });

@@ -114,6 +114,7 @@ impl Model {
             goal,
             gates: Gates::All,
             dry_run: false,
+            caller_node: None,
             now_ms: 0,
         };
         self.state.start(plan, &self.observe(false))
@@ -400,10 +401,22 @@ fn halted_update_is_not_discarded_by_a_dry_run_or_finalize() {
         goal: Goal::Update(target(NEW)),
         gates: Gates::All,
         dry_run: true,
+        caller_node: None,
         now_ms: 0,
     };
     let observation = model.observe(false);
     let halted = Err(Error::Halted("update"));
     assert_eq!(model.state.start(plan, &observation), halted);
     assert_eq!(model.state.control(Control::Finalize, &observation), halted);
+}
+
+#[test]
+fn node_with_a_waiting_caller_does_not_go_first() {
+    let mut rollout = Model::new(Build::Good, false).rollout().clone();
+    rollout.caller_node = Some(0);
+    assert_eq!(rollout.next_node(Some(2)), Some(1));
+    assert!(!rollout.has_changed_a_node());
+    rollout.nodes.get_mut(&1).unwrap().phase = Phase::Done;
+    assert_eq!(rollout.next_node(Some(2)), Some(0));
+    assert!(rollout.has_changed_a_node());
 }

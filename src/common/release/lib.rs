@@ -8,6 +8,8 @@
 //! | `manifest.json.minisig` | Its [minisign](https://jedisct1.github.io/minisign/) signature |
 //! | `sarsen` | The binary, whose size and SHA-256 digest are in the manifest |
 //!
+//! Packages and nodes hold the same three parts as one executable file; see [`Bundle::trailer`].
+//!
 //! # Invariants
 //!
 //! - A manifest is parsed only after its signature has been verified.
@@ -24,6 +26,7 @@
 //! assert!(release::is_newer("1.10.0", "1.9.0"));
 //! ```
 
+mod signed_binary;
 #[cfg(test)]
 mod tests;
 
@@ -35,9 +38,13 @@ use minisign_verify::{PublicKey, Signature};
 use semver::Version;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+pub use signed_binary::RUNNING_BINARY;
 
-/// The version of this build.
-pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The version of this build. `scripts/release VERSION` overrides the one in `Cargo.toml`.
+pub const VERSION: &str = match option_env!("SARSEN_RELEASE_VERSION") {
+    Some(version) => version,
+    None => env!("CARGO_PKG_VERSION"),
+};
 /// The largest accepted bundle, in bytes.
 pub const BUNDLE_LEN_MAX: usize = 512 << 20;
 /// The manifest and its signature must end within this many bytes from the start of a bundle.
@@ -52,6 +59,9 @@ pub enum Error {
     /// The binary is missing or incomplete.
     #[error("the bundle is truncated; download it again")]
     Truncated,
+    /// The binary has no trailer.
+    #[error("the binary is not signed; install it from a package or bundle of scripts/release")]
+    Unsigned,
     /// Neither the build nor the configuration supplies a key.
     #[error("no release signing key is trusted; set SARSEN_UPDATE_MINISIGN_PUBKEY")]
     NoTrustedKey,
@@ -96,6 +106,16 @@ pub struct Manifest {
     pub size: u64,
     /// The SHA-256 digest of the binary, in lower-case hexadecimal.
     pub sha256: String,
+}
+
+/// Where a release gets its updates. These are optional fields of its manifest.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+pub struct UpdateChannel {
+    /// The minisign public keys that may sign them, separated by commas.
+    pub keys: String,
+    /// The URL of the latest bundle.
+    pub url: Option<String>,
 }
 
 impl Manifest {
@@ -198,18 +218,28 @@ fn find_file<'a>(bytes: &'a [u8], name: &str) -> Option<&'a [u8]> {
 }
 
 /// The minisign public keys that may sign a release.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TrustedKeys(Vec<PublicKey>);
 
 impl TrustedKeys {
-    /// Returns the keys in a comma-separated list, and those that were in `SARSEN_RELEASE_PUBKEY`
-    /// at build time. Returns `None` if a key is malformed.
-    pub fn parse(configured: &str) -> Option<Self> {
-        let built_in = option_env!("SARSEN_RELEASE_PUBKEY").unwrap_or_default();
-        let keys = built_in.split(',').chain(configured.split(','));
-        let keys = keys.map(str::trim).filter(|key| !key.is_empty());
+    /// Returns the keys in a comma-separated list, or `None` if one is malformed.
+    pub fn parse(list: &str) -> Option<Self> {
+        let keys = list.split(',').map(str::trim).filter(|key| !key.is_empty());
         let keys = keys.map(|key| PublicKey::from_base64(key).ok());
         keys.collect::<Option<_>>().map(Self)
+    }
+
+    /// Adds the keys of `channel`, unless one of them is malformed.
+    #[must_use]
+    pub fn with_channel(mut self, channel: &UpdateChannel) -> Self {
+        self.0
+            .extend(Self::parse(&channel.keys).unwrap_or_default().0);
+        self
+    }
+
+    /// Returns whether every release is rejected.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// Verifies the signature of a manifest, and parses it.

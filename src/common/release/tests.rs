@@ -58,3 +58,30 @@ fn versions_compare_semantically_and_contain_no_path() {
     assert!(!is_newer("1.0.0", "1.0.0") && !is_newer("latest", "0.0.1"));
     assert!(!is_version("..") && !is_version("1.0.0-a/../b") && !is_version(""));
 }
+
+#[test]
+fn signed_binary_is_accepted_only_with_exactly_the_signed_bytes() {
+    let trailer = Bundle::parse(BUNDLE).unwrap().trailer();
+    let verify = |file: String, key| {
+        let keys = TrustedKeys::parse(key).unwrap();
+        keys.verify_binary(io::Cursor::new(file)).unwrap_err()
+    };
+    // The platform is checked last.
+    let intact = Error::WrongPlatform("plan9-mips".to_owned());
+    for (file, key, error) in [
+        (format!("binary{trailer}"), KEY, intact),
+        (format!("binary{trailer}"), OTHER_KEY, Error::BadSignature),
+        (format!("binarY{trailer}"), KEY, Error::DigestMismatch),
+        (format!("binary+{trailer}"), KEY, Error::DigestMismatch),
+        (
+            format!("binary{trailer}{trailer}"),
+            KEY,
+            Error::DigestMismatch,
+        ),
+        (format!("binary{trailer}more\n"), KEY, Error::Unsigned),
+        ("binary".to_owned(), KEY, Error::Unsigned),
+        (String::new(), KEY, Error::Unsigned),
+    ] {
+        assert_eq!(verify(file, key), error);
+    }
+}

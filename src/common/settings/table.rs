@@ -177,13 +177,16 @@ table! {
         /// `off` rejects updates and rollbacks with status 405.
         UPDATE: bool = switch(), default("on");
         /// URL of the latest release bundle. Queried only for `admin info` and `admin update`.
-        UPDATE_URL: Uri = http_url().expecting("an http or https URL");
-        /// Public keys that may sign a release, separated by commas.
+        UPDATE_URL: Uri = http_url().expecting("an http or https URL"), unset("that of the running release");
+        /// Public keys that may sign a release, separated by commas, in addition to those that the
+        /// running release names.
         UPDATE_MINISIGN_PUBKEY: String = text();
         /// `auto` replaces the binary if it is writable. `external`, as in the container image,
         /// waits for a new image or package.
         UPDATE_METHOD: UpdateMethod = UpdateMethod::SYNTAX, default("auto");
-        /// How long a new binary may take to start and pass its probe.
+        /// Socket of the service that replaces a read-only binary. The packaged unit sets it.
+        UPDATE_INSTALLER: PathBuf = path();
+        /// How long a new binary may take to start and pass its probe, and how long it may hang.
         UPDATE_TIMEOUT: Duration = duration!("5s" to "24h"), default("2m");
         /// How long a new binary must serve before the next node is updated.
         UPDATE_OBSERVATION_PERIOD: Duration = duration!("0s" to "24h"), default("10s");

@@ -25,7 +25,7 @@ use server_telemetry::request_log::peer_address;
 use tokio_rustls::server::TlsStream;
 
 use crate::node_admin::NodeAdminService;
-use crate::update::Updater;
+use crate::update::{RunningRelease, Updater, run_blocking};
 
 /// Time limit for the response to an operator command.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -39,11 +39,17 @@ pub enum OperatorRequest {
     BackUpState,
     /// Returns where the node stores the cluster secret.
     SecretLocation,
+    /// Describes the release that the node runs, for a replaced node.
+    RunningRelease,
+    /// Returns the binary of that release.
+    RunningBinary,
 }
 
 convert_oneof!(OperatorRequest => pb::OperatorRequest, pb::operator_request::Kind {
     BackUpState => BackUpState(Empty {}),
     SecretLocation => GetSecretLocation(Empty {}),
+    RunningRelease => GetRunningRelease(Empty {}),
+    RunningBinary => GetRunningBinary(Empty {}),
 });
 
 /// A failed admin request, with the address of the node.
@@ -65,36 +71,43 @@ pub fn send_request<'a>(
 ) -> LocalBoxFuture<'a, Result<Vec<u8>, NodeAdminError>> {
     Box::pin(async move {
         let node = contact.node.to_string();
-        let to_error = |reason: String| NodeAdminError {
-            node: node.clone(),
-            reason,
-        };
-        let root = &contact.root;
-        let key = JoinKey::derive(&root.access_key, root.secret_key.expose());
-        // The node counts each rejected key as an authentication failure. The secret comes last, so
-        // that this happens only if the configured password is wrong.
-        let secret =
-            find_local_secret(contact).map(|secret| JoinKey::from_cluster_secret(secret.bytes()));
-        let keys: Vec<JoinKey> = [key].into_iter().chain(secret).collect();
         let time_limit = match request {
             OperatorRequest::BackUpState => BACKUP_TIMEOUT,
-            OperatorRequest::SecretLocation => RESPONSE_TIMEOUT,
+            _ => RESPONSE_TIMEOUT,
         };
-        let request = pb::OperatorRequest::encode_to_vec(&request.to_proto());
-        let response = rpc::join::call(OPERATOR_ALPN, &node, &keys, &request, time_limit).await;
-        let explain = |error: JoinError| match error {
-            JoinError::WrongKey => {
-                format!(
-                    "{error}: set the current one, or SARSEN_STATE_DIR on a node if the node CA was never rotated"
-                )
-            }
-            error => error.to_string(),
-        };
-        response
-            .map_err(explain)
-            .and_then(decode_response)
-            .map_err(to_error)
+        let response = call(&node, &derive_keys(contact), *request, time_limit).await;
+        response.map_err(|reason| NodeAdminError { node, reason })
     })
+}
+
+/// Returns the keys to try, in order. Blocks.
+pub(crate) fn derive_keys(contact: &RemoteNode) -> Vec<JoinKey> {
+    let root = &contact.root;
+    let key = JoinKey::derive(&root.access_key, root.secret_key.expose());
+    // The node counts each rejected key as an authentication failure. The secret comes last, so
+    // that this happens only if the configured password is wrong.
+    let secret =
+        find_local_secret(contact).map(|secret| JoinKey::from_cluster_secret(secret.bytes()));
+    [key].into_iter().chain(secret).collect()
+}
+
+pub(crate) async fn call(
+    node: &str,
+    keys: &[JoinKey],
+    request: OperatorRequest,
+    time_limit: Duration,
+) -> Result<Vec<u8>, String> {
+    let request = pb::OperatorRequest::encode_to_vec(&request.to_proto());
+    let response = rpc::join::call(OPERATOR_ALPN, node, keys, &request, time_limit).await;
+    let explain = |error: JoinError| match error {
+        JoinError::WrongKey => {
+            format!(
+                "{error}: set the current one, or SARSEN_STATE_DIR on a node if the node CA was never rotated"
+            )
+        }
+        error => error.to_string(),
+    };
+    response.map_err(explain).and_then(decode_response)
 }
 
 fn encode_response(result: Result<Vec<u8>, String>) -> Vec<u8> {
@@ -233,6 +246,12 @@ impl RequestHandler {
             }
             OperatorRequest::SecretLocation => {
                 Ok(self.node.topology.secret_location.backup_advice().into())
+            }
+            OperatorRequest::RunningRelease => serde_json::to_vec(&RunningRelease::of(&self.node))
+                .map_err(|error| error.to_string()),
+            OperatorRequest::RunningBinary => {
+                let binary = run_blocking(|| std::fs::read(release::RUNNING_BINARY)).await;
+                binary.map_err(|error| error.to_string())
             }
         }
     }

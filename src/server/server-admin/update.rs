@@ -8,17 +8,23 @@
 //! | `coordinator` | The Raft leader | Advances the rollout |
 //! | `agent`, `staging`, `probe` | Every node | Performs the node's tasks |
 //! | `process` | Every node | Restarts, and supervises a new binary |
+//! | `installer` | Every packaged node, as root | Replaces a read-only binary |
+//! | `adoption` | A replaced node | Installs the release that its peers run |
 //!
 //! # Invariants
 //!
 //! - A node executes a received binary only after verifying it with its own trusted keys.
-//! - The installed binary is replaced only after the new one has passed its probe on this node.
+//! - The installed binary is replaced only after the new one has passed its probe on this node,
+//!   unless the node has not joined the cluster yet.
 //! - Returning to the previous binary needs no peer, and no code of the new binary.
 
+mod adoption;
 mod agent;
 mod binaries;
 mod catch_up;
 mod coordinator;
+mod installer;
+mod minio_reply;
 mod probe;
 mod process;
 mod reports;
@@ -28,17 +34,21 @@ mod status;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+pub(crate) use adoption::RunningRelease;
+pub use adoption::{AdoptionTrigger, adopt_cluster_release};
 use cluster_state::{Command, FormatLevel, ProposeError};
+pub use installer::serve_install;
 use parking_lot::Mutex;
-pub use process::{Process, RUNNING_BINARY};
+pub use process::Process;
 use release::BuildInfo;
 use rollout::{RolloutState, TaskResult};
 use server_config::Config;
 use server_node::local_node::LocalNode;
 use tokio::time::Instant;
 
-use crate::update::binaries::BinaryStore;
+use crate::update::binaries::{BinaryStore, Installation};
 use crate::update::catch_up::CatchUpTracker;
 use crate::update::staging::Upload;
 
@@ -58,6 +68,7 @@ pub struct Updater {
     process: Arc<Process>,
     /// The startup configuration. Runtime settings must not affect which releases are trusted.
     config: Config,
+    installation: Installation,
     binaries: BinaryStore,
     serving_since: Instant,
     /// A random ID of this process.
@@ -67,6 +78,8 @@ pub struct Updater {
     result: Mutex<Option<TaskResult>>,
     /// The binaries that this node received from operators, while peers may fetch them.
     uploads: Mutex<Vec<Weak<Upload>>>,
+    /// The update whose MinIO client was told to retry, because this node restarted for it.
+    unanswered_update: Mutex<Option<u64>>,
     /// When the release URL was last queried, and the version that it offered.
     latest_release: Mutex<Option<(Instant, Option<String>)>>,
 }
@@ -74,13 +87,15 @@ pub struct Updater {
 impl Updater {
     /// Starts the agent and the coordinator. They run until the node begins to shut down.
     pub fn spawn(config: &Config, node: &Arc<LocalNode>, process: &Arc<Process>) -> Arc<Self> {
-        // Several nodes on one machine may share the installed binary.
-        let owner = format!("{}-{}", node.topology.deployment, node.cluster_state.node());
+        let installation = Installation::new(process.program(), &config.update);
+        let deployment = node.topology.deployment.to_string();
         let updater = Arc::new(Self {
             node: Arc::clone(node),
             process: Arc::clone(process),
             config: config.clone(),
-            binaries: BinaryStore::beside(process.program(), &owner),
+            binaries: installation.store(config, &deployment, node.cluster_state.node()),
+            installation,
+            unanswered_update: Mutex::new(minio_reply::interrupted_update(node, process)),
             serving_since: Instant::now(),
             incarnation: RandomState::new().hash_one(()),
             catch_up: Mutex::default(),
@@ -95,7 +110,9 @@ impl Updater {
                 _ = draining.wait_for(|draining| *draining) => {}
                 () = this.run_agent() => {}
                 () = this.run_coordinator() => {}
+                () = this.run_heartbeat() => {}
             }
+            this.send_heartbeat(this.turn_timeout());
         });
         updater
     }
@@ -121,12 +138,19 @@ impl Updater {
 
     /// Returns whether this node's binary is replaced from outside, by a new image or package.
     fn is_external(&self) -> bool {
-        self.config.update.is_external || !binaries::is_replaceable(self.process.program())
+        self.config.update.is_external || !self.installation.is_replaceable()
+    }
+
+    /// Returns the time limit for a node's turn. It is longer than a shutdown and a trial, so that
+    /// the node's own reason for failing comes first.
+    fn turn_timeout(&self) -> Duration {
+        let shutdown = self.config.limits.shutdown_timeout.saturating_mul(3);
+        self.config.update.trial_timeout().saturating_add(shutdown)
     }
 }
 
 /// Runs blocking work outside the async runtime.
-async fn run_blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> std::io::Result<T> {
     tokio::task::spawn_blocking(work).await?

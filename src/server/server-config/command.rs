@@ -12,6 +12,7 @@ use crate::environment::Environment;
 use crate::error::Error;
 use crate::flags::{self, ClusterStateFlags, CommonFlags, Flags, ParsedArgs, ServerFlags};
 use crate::nodes::{NodeAddress, Scheme};
+use crate::update::{self, UpdateConfig};
 use crate::values::{Address, SecretBytes};
 use crate::variables::{Variable, Variables};
 use crate::{Config, build_config, cluster_secret, drives};
@@ -28,6 +29,8 @@ pub enum Command {
     Check(Box<Config>),
     /// Prints the release manifest of this binary.
     ReleaseManifest,
+    /// Replaces this program with the signed binary on standard input.
+    InstallRelease(PathBuf, UpdateConfig),
     /// Writes a backup of the cluster state to a file.
     Backup(RemoteNode, PathBuf),
     /// Restores the cluster state from a backup. This node must be stopped.
@@ -105,6 +108,9 @@ pub fn read(
         ParsedArgs::Server(flags) => Command::Serve(Box::new(build_config(&flags, &vars)?)),
         ParsedArgs::Check(flags) => Command::Check(Box::new(build_config(&flags, &vars)?)),
         ParsedArgs::ReleaseManifest => Command::ReleaseManifest,
+        ParsedArgs::InstallRelease(program) => {
+            Command::InstallRelease(program, update::read(&vars)?)
+        }
         ParsedArgs::ClusterState(_, ClusterStateFlags::Backup { node, file }) => {
             Command::Backup(remote_node(&vars, node)?, file)
         }

@@ -56,6 +56,12 @@ enum Command {
     /// Print the release manifest of this binary, for signing.
     #[command(hide = true)]
     ReleaseManifest,
+    /// Replace a program with the signed binary on standard input. For sarsen-install@.service.
+    #[command(hide = true)]
+    InstallRelease {
+        /// The installed binary.
+        program: PathBuf,
+    },
     /// Back up, restore or recover the cluster state (buckets, settings and credentials).
     #[command(subcommand)]
     ClusterState(ClusterStateFlags),
@@ -196,6 +202,7 @@ pub(crate) enum ParsedArgs {
     Server(Flags),
     Check(Flags),
     ReleaseManifest,
+    InstallRelease(PathBuf),
     ClusterState(CommonFlags, ClusterStateFlags),
     Certs(CertsAction),
 }
@@ -255,6 +262,7 @@ pub(crate) fn parse(
             }
         }
         Command::ReleaseManifest => ParsedArgs::ReleaseManifest,
+        Command::InstallRelease { program } => ParsedArgs::InstallRelease(program),
         Command::ClusterState(flags) => ParsedArgs::ClusterState(line.common, flags),
         Command::Certs(action) => ParsedArgs::Certs(action),
     })

@@ -1,8 +1,10 @@
-//! Settings of rolling updates. They come only from the node's environment, never from the admin API.
+//! Settings of rolling updates. They come only from the node's environment and its running
+//! release, never from the admin API.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use release::TrustedKeys;
+use release::{RUNNING_BINARY, TrustedKeys, UpdateChannel};
 use settings::UpdateMethod;
 use settings::table::updates;
 
@@ -16,6 +18,8 @@ pub struct UpdateConfig {
     pub is_enabled: bool,
     /// Whether the binary comes from an image or package, even if it is writable.
     pub is_external: bool,
+    /// The socket of the privileged service that replaces the binary.
+    pub installer: Option<PathBuf>,
     /// The URL of the latest release bundle.
     pub url: Option<String>,
     /// The keys that may sign a release.
@@ -39,20 +43,18 @@ pub(crate) fn read(vars: &Variables) -> Result<UpdateConfig, Error> {
             TrustedKeys::parse,
             "a comma-separated list of minisign public keys",
         )?,
-        None => TrustedKeys::parse("").ok_or_else(|| {
-            Error::setting(
-                "SARSEN_RELEASE_PUBKEY",
-                "was invalid when this binary was built",
-            )
-        })?,
+        None => TrustedKeys::default(),
     };
+    let channel = UpdateChannel::of_binary(RUNNING_BINARY);
     Ok(UpdateConfig {
         is_enabled: vars.get(&updates::UPDATE)?,
         is_external: vars.get(&updates::UPDATE_METHOD)? == UpdateMethod::External,
+        installer: vars.optional(&updates::UPDATE_INSTALLER)?,
+        keys: keys.with_channel(&channel),
         url: vars
             .optional(&updates::UPDATE_URL)?
-            .map(|url| url.to_string()),
-        keys,
+            .map(|url| url.to_string())
+            .or(channel.url),
         timeout: vars.get(&updates::UPDATE_TIMEOUT)?,
         observation_period: vars.get(&updates::UPDATE_OBSERVATION_PERIOD)?,
     })

@@ -4,10 +4,10 @@ use std::fs::File;
 use std::io::{self, Write, stdout};
 use std::sync::Arc;
 
-use release::Manifest;
+use release::{Manifest, RUNNING_BINARY};
 use serde_json::json;
 use server_admin::backup::{BackupError, back_up};
-use server_admin::update::{Process, RUNNING_BINARY, build_info};
+use server_admin::update::{Process, build_info, serve_install};
 use server_config::Command;
 use server_http::tls;
 use server_node::cluster::recovery::{self, RecoverError};
@@ -30,6 +30,9 @@ pub enum CommandError {
     /// The backup could not be fetched or written.
     #[error(transparent)]
     Backup(#[from] BackupError),
+    /// A release was rejected or could not be written.
+    #[error("cannot install the release: {0}")]
+    Install(io::Error),
     /// An operating system call failed.
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
@@ -51,6 +54,9 @@ pub fn run(command: Command, process: Process) -> Result<(), CommandError> {
             let manifest = Manifest::describe(build_info(), File::open(RUNNING_BINARY)?)?;
             format!("{:#}\n", json!(manifest))
         }
+        Command::InstallRelease(program, config) => serve_install(&program, &config, io::stdin())
+            .map_err(CommandError::Install)?
+            .to_owned(),
         Command::Certs(certs) => tls::command::run(&certs)?,
         Command::Backup(contact, file) => Runtime::new()?.block_on(back_up(&contact, &file))?,
         Command::Restore(config, file, consent) => {

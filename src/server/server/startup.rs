@@ -16,7 +16,7 @@ use membership::NodeDriveStatus;
 use s3_api::Quotas;
 use server_admin::admin_backend::ClusterAdmin;
 use server_admin::operator::NodeAdminServer;
-use server_admin::update::{Process, Updater};
+use server_admin::update::{AdoptionTrigger, Process, Updater, adopt_cluster_release};
 use server_config::{Config, IdentityConfig, Tls, find_local_node};
 use server_host::certs::trust::client_config;
 use server_host::profile::Profiler;
@@ -57,7 +57,7 @@ use server_telemetry::logging;
 use server_telemetry::request_log::{AuthFailures, RequestLogger};
 use server_telemetry::router::Router;
 use server_telemetry::startup_gate::StartupGate;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
@@ -107,13 +107,22 @@ pub(crate) fn serve(config: Config, process: &Arc<Process>) -> Result<(), Error>
     let log_buffer = start_logging(&config)?;
     let log = Arc::clone(&log_buffer.writer);
     panic_hook::install(Arc::clone(&control), Arc::clone(&log));
+    disable_core_dumps();
+    let adopt = |trigger| {
+        let is_adopted = adopt_release(&config, process, trigger);
+        log.drain();
+        is_adopted
+    };
+    if adopt(AdoptionTrigger::Start) {
+        return Ok(process.restart()?);
+    }
     let runtime = Runtime::new()?;
     runtime.spawn(keep_blocking_thread_alive());
     let result = runtime.block_on(async {
         tokio::select! {
             biased;
             reason = control.wait_aborted() => Err(Error::Aborted(reason)),
-            result = Box::pin(run(config, &control, process, log_buffer)) => result,
+            result = Box::pin(run(config.clone(), &control, process, log_buffer)) => result,
         }
     });
     runtime.shutdown_background();
@@ -125,8 +134,26 @@ pub(crate) fn serve(config: Config, process: &Arc<Process>) -> Result<(), Error>
             log.drain();
             Ok(process.restart()?)
         }
+        Err(Error::Cluster(_) | Error::Aborted(_)) if adopt(AdoptionTrigger::Failure) => {
+            Ok(process.restart()?)
+        }
         result => result.map(|()| process.announce_stop()),
     }
+}
+
+/// Runs [`adopt_cluster_release`] while the server does not. Blocks.
+fn adopt_release(config: &Config, process: &Process, trigger: AdoptionTrigger) -> bool {
+    let Ok(runtime) = Builder::new_current_thread().enable_all().build() else {
+        return false;
+    };
+    let is_adopted = runtime.block_on(adopt_cluster_release(
+        config,
+        process,
+        &interfaces(),
+        trigger,
+    ));
+    runtime.shutdown_background();
+    is_adopted
 }
 
 /// The listening ports, and the handlers that receive the running node at the end of startup.
@@ -202,7 +229,6 @@ async fn run(
     let mut stop = StopSignals::listen(control, process.is_supervised())?;
     let hangups = hangups()?;
     raise_file_limit();
-    disable_core_dumps();
     let interfaces = interfaces();
     erasure::self_test().map_err(|_| Error::SelfTest)?;
 

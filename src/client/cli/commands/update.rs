@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use clap::Args;
-use release::{BUNDLE_LEN_MAX, Bundle, TrustedKeys, VERSION};
+use release::{BUNDLE_LEN_MAX, Bundle, RUNNING_BINARY, TrustedKeys, UpdateChannel, VERSION};
 use serde_json::json;
 use support::AtomicFile;
 
@@ -16,7 +16,7 @@ use crate::session::Session;
 /// Arguments of `update`.
 #[derive(Args)]
 pub(crate) struct SelfUpdateArgs {
-    /// Release bundle.
+    /// Release bundle [default: the URL that this release was built with].
     #[arg(
         value_name = "URL|FILE",
         env = "SARSEN_UPDATE_URL",
@@ -39,11 +39,14 @@ pub(crate) struct SelfUpdateArgs {
 impl SelfUpdateArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let usage = |text: &str| Error::Usage(text.to_owned());
-        let source = self.bundle.ok_or_else(|| {
+        let channel = UpdateChannel::of_binary(RUNNING_BINARY);
+        let source = self.bundle.or(channel.url.clone()).ok_or_else(|| {
             usage("pass the URL or file of a release bundle, or set SARSEN_UPDATE_URL")
         })?;
         let keys = TrustedKeys::parse(&self.public_key.unwrap_or_default());
-        let keys = keys.ok_or_else(|| usage("the public key is not a minisign public key"))?;
+        let keys = keys
+            .ok_or_else(|| usage("the public key is not a minisign public key"))?
+            .with_channel(&channel);
         let bytes = if source.contains("://") {
             let tls = s3_client::tls_config(session.verification, &session.ca_dir())?;
             http_client::download(tls, &source, BUNDLE_LEN_MAX).await
@@ -51,8 +54,9 @@ impl SelfUpdateArgs {
             fs::read(&source).map(Into::into)
         };
         let bytes = bytes.map_err(|error| Error::Usage(format!("`{source}`: {error}")))?;
-        let verified = Bundle::parse(&bytes).and_then(|bundle| bundle.verify(&keys));
-        let (manifest, binary) = verified.map_err(|error| usage(&error.to_string()))?;
+        let invalid = |error: release::Error| usage(&error.to_string());
+        let bundle = Bundle::parse(&bytes).map_err(invalid)?;
+        let (manifest, binary) = bundle.verify(&keys).map_err(invalid)?;
         let version = manifest.build.version;
         if release::is_newer(VERSION, &version) {
             return Err(Error::Usage(format!(
@@ -65,7 +69,7 @@ impl SelfUpdateArgs {
             format!("Version {version} is available.")
         } else {
             let program = std::env::current_exe()?;
-            replace(&program, binary).map_err(Error::file(&program))?;
+            replace(&program, binary, &bundle.trailer()).map_err(Error::file(&program))?;
             format!("Updated {} from {VERSION} to {version}.", program.display())
         };
         let record =
@@ -75,9 +79,10 @@ impl SelfUpdateArgs {
 }
 
 /// Atomically replaces `program`, provided that the new binary runs on this machine.
-fn replace(program: &Path, binary: &[u8]) -> io::Result<()> {
+fn replace(program: &Path, binary: &[u8], trailer: &str) -> io::Result<()> {
     let file = AtomicFile::create(program, 0o700)?;
     file.as_file().write_all(binary)?;
+    file.as_file().write_all(trailer.as_bytes())?;
     file.as_file()
         .set_permissions(fs::metadata(program)?.permissions())?;
     file.commit_if(|temporary| {

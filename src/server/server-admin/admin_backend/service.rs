@@ -28,7 +28,7 @@ pub(super) async fn update(
     }
     // MinIO's clients cannot confirm, and expect a single node to restart.
     op.options.allow_downtime |= admin.nodes().len() == 1;
-    let status = start_and_stage(op.action, op.options, admin).await?;
+    let status = admin.updater.update_for_minio_client(&op).await?;
     let target = status
         .rollout
         .and_then(|rollout| rollout.version)
@@ -52,14 +52,16 @@ pub(super) async fn update(
     }
 }
 
-/// Starts a rollout for a client that does not poll its status. Fails if staging does.
-async fn start_and_stage(
-    action: RolloutAction,
+/// Starts a rolling restart for a client that does not poll its status. Fails if staging does.
+async fn start_restart(
     mut options: RolloutOptions,
     admin: &ClusterAdmin,
 ) -> Result<UpdateStatus, S3Error> {
     options.wait_for_staging = true;
-    let status = admin.updater.handle(action, options).await?;
+    let status = admin
+        .updater
+        .handle(RolloutAction::Restart, options)
+        .await?;
     match status
         .rollout
         .as_ref()
@@ -88,10 +90,7 @@ pub(super) async fn control(
         }
         // A single node restarts without a rollout, which also works while it is read-only.
         _ if action == ServiceAction::Restart && admin.nodes().len() > 1 => {
-            let nodes = start_and_stage(RolloutAction::Restart, options, admin)
-                .await?
-                .nodes
-                .into_iter();
+            let nodes = start_restart(options, admin).await?.nodes.into_iter();
             let nodes = nodes.filter(|node| !node.phase.is_empty());
             nodes.map(|node| node_result(node.address, None)).collect()
         }

@@ -9,9 +9,10 @@ use server_telemetry::router::MonitoredNode;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::update::process::{Message, TrialState};
-use crate::update::{Updater, binaries, run_blocking};
+use crate::update::{Updater, run_blocking};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node waits for a gate that closed during its turn, before it gives the turn back.
 const GATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node may take to hand over its leases when it is drained.
@@ -55,6 +56,25 @@ impl Updater {
             }
             self.wait_for(|latest| latest.revision != state.revision)
                 .await;
+        }
+    }
+
+    /// During a trial, reports to the supervisor for as long as this node responds to requests.
+    /// Never returns.
+    pub(crate) async fn run_heartbeat(&self) {
+        while *self.process.trial_state.lock() != TrialState::None {
+            sleep(HEARTBEAT_INTERVAL).await;
+            if self.responds().await {
+                self.send_heartbeat(self.config.update.timeout);
+            }
+        }
+        pending().await
+    }
+
+    /// Postpones the supervisor's fallback until `delay` from now.
+    pub(crate) fn send_heartbeat(&self, delay: Duration) {
+        if *self.process.trial_state.lock() == TrialState::Passed {
+            self.process.notify(&Message::Heartbeat(delay.as_secs()));
         }
     }
 
@@ -124,8 +144,8 @@ impl Updater {
             return result;
         }
         let store = self.binaries.clone();
-        let program = self.process.program().to_owned();
-        let install = move || binaries::install(&store.path(VERSION)?, &program);
+        let installation = self.installation.clone();
+        let install = move || installation.install(&store.path(VERSION)?);
         let reason = match result {
             Err(reason) => reason,
             Ok(()) => match run_blocking(install).await {

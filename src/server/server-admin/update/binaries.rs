@@ -1,16 +1,67 @@
-//! The directory of staged and previous binaries. All functions block.
+//! The installed binary, and the directory of staged and previous ones. All functions block.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use release::RUNNING_BINARY;
 use rustix::fs::{Access, access, statvfs};
+use server_config::{Config, UpdateConfig};
 
-use crate::update::process::RUNNING_BINARY;
+use crate::update::installer::request_install;
 
 /// Space that staging leaves free, in bytes.
 const FREE_SPACE_MIN: u64 = 16 << 20;
+
+/// The installed binary, and the way to replace it.
+#[derive(Debug, Clone)]
+pub(crate) struct Installation {
+    pub(crate) program: PathBuf,
+    /// The socket of the installer, if this process cannot write to the binary.
+    pub(crate) installer: Option<PathBuf>,
+}
+
+impl Installation {
+    pub(crate) fn new(program: &Path, config: &UpdateConfig) -> Self {
+        Self {
+            program: program.to_owned(),
+            installer: config.installer.clone().filter(|_| !is_writable(program)),
+        }
+    }
+
+    /// Returns whether this process can replace the binary.
+    pub(crate) fn is_replaceable(&self) -> bool {
+        match &self.installer {
+            Some(socket) => socket.exists(),
+            None => is_writable(&self.program),
+        }
+    }
+
+    /// Returns the store of a node. Several nodes on one machine may share the installed binary.
+    pub(crate) fn store(&self, config: &Config, deployment: &str, node: u64) -> BinaryStore {
+        match (&self.installer, &config.state_dir) {
+            (Some(_), Some(state_dir)) => BinaryStore(state_dir.join("releases")),
+            _ => BinaryStore::beside(&self.program, &format!("{deployment}-{node}")),
+        }
+    }
+
+    /// Atomically and durably makes a stored binary the installed one.
+    pub(crate) fn install(&self, binary: &Path) -> io::Result<()> {
+        let Some(socket) = &self.installer else {
+            return link_over(binary, &self.program);
+        };
+        request_install(socket, binary)?;
+        // The unit may have been changed to start another file than the one that is replaced.
+        if fs::read(binary)? != fs::read(&self.program)? {
+            let program = self.program.display();
+            return Err(io::Error::other(format!(
+                "the installer does not manage {program}"
+            )));
+        }
+        Ok(())
+    }
+}
 
 /// One node's binaries, each stored as `VERSION/sarsen`. A file gets that name only when it is
 /// complete, verified and synced.
@@ -19,7 +70,7 @@ pub(crate) struct BinaryStore(PathBuf);
 
 impl BinaryStore {
     /// Returns the store next to the installed binary, from which installing takes one rename.
-    pub(crate) fn beside(program: &Path, owner: &str) -> Self {
+    fn beside(program: &Path, owner: &str) -> Self {
         Self(program.with_file_name(".sarsen-releases").join(owner))
     }
 
@@ -99,9 +150,14 @@ impl BinaryStore {
     }
 }
 
-/// Durably gives a complete binary its final name, and returns that.
+/// Durably gives a complete binary its final name and permissions, and returns the name.
 pub(crate) fn publish(partial: &Path) -> io::Result<PathBuf> {
     let path = partial.with_extension("");
+    let permissions = fs::metadata(RUNNING_BINARY)?.permissions();
+    // A hard link to the running binary may belong to another user.
+    if fs::metadata(partial)?.permissions() != permissions {
+        fs::set_permissions(partial, permissions)?;
+    }
     File::open(partial)?.sync_all()?;
     fs::rename(partial, &path)?;
     // The directories of the version, the node and the store may all be new.
@@ -111,8 +167,8 @@ pub(crate) fn publish(partial: &Path) -> io::Result<PathBuf> {
     Ok(path)
 }
 
-/// Atomically and durably makes a stored binary the installed one. Needs no free space.
-pub(crate) fn install(binary: &Path, program: &Path) -> io::Result<()> {
+/// Replaces `program` with a hard link, which needs no free space.
+fn link_over(binary: &Path, program: &Path) -> io::Result<()> {
     let link = binary.with_extension("link");
     remove_if_present(&link)?;
     fs::hard_link(binary, &link)?;
@@ -122,8 +178,7 @@ pub(crate) fn install(binary: &Path, program: &Path) -> io::Result<()> {
     File::open(program.with_file_name("."))?.sync_all()
 }
 
-/// Returns whether this process may replace the installed binary.
-pub(crate) fn is_replaceable(program: &Path) -> bool {
+fn is_writable(program: &Path) -> bool {
     program
         .ancestors()
         .take(2)
@@ -150,8 +205,8 @@ mod tests {
             let partial = store.reserve(version, 5).unwrap();
             fs::write(&partial, version).unwrap();
             let binary = publish(&partial).unwrap();
-            install(&binary, &program).unwrap();
-            install(&binary, &program).unwrap();
+            link_over(&binary, &program).unwrap();
+            link_over(&binary, &program).unwrap();
         }
         store.prune(&["1.0.0".to_owned()]).unwrap();
         assert_eq!(fs::read(&program).unwrap(), b"2.0.0");

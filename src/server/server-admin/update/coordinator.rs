@@ -19,9 +19,6 @@ impl Updater {
         let cluster_state = &self.node.cluster_state;
         let bucket = self.probe_bucket();
         let has_probe_bucket = || cluster_state.view().buckets.contains_key(&bucket);
-        // Longer than a shutdown and a trial, so that a node's own reason for failing comes first.
-        let shutdown = self.config.limits.shutdown_timeout.saturating_mul(3);
-        let time_limit = self.config.update.trial_timeout().saturating_add(shutdown);
         // The revision for which the time limit is running, and since when. A new leader starts over.
         let mut waiting: Option<(u64, Instant)> = None;
         let mut cleanup_at = Instant::now();
@@ -62,7 +59,7 @@ impl Updater {
                 *revision != state.revision || !rollout.has_time_limit(&observation)
             });
             let (_, since) = waiting.get_or_insert((state.revision, Instant::now()));
-            observation.is_overdue = since.elapsed() > time_limit;
+            observation.is_overdue = since.elapsed() > self.turn_timeout();
             self.advance(&state, &observation).await;
         }
     }

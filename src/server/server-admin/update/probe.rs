@@ -57,6 +57,17 @@ impl Updater {
         Ok(())
     }
 
+    /// Returns whether the S3 handler completes a request. Any status counts, because an error may
+    /// be the fault of other nodes.
+    pub(crate) async fn responds(&self) -> bool {
+        let path = format!("/{}/heartbeat", self.probe_bucket());
+        let response = self.round_trip(&Method::GET, &path, Bytes::new());
+        matches!(
+            timeout(self.config.update.timeout / 2, response).await,
+            Ok(Ok(_))
+        )
+    }
+
     /// Deletes the probe's objects and bucket. The coordinator does this, because the probing node
     /// may crash.
     pub(crate) async fn remove_probe_bucket(&self) -> Result<(), String> {

@@ -25,8 +25,6 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use serde::{Deserialize, Serialize};
 use server_config::Address;
 
-/// The binary of this process, even if its file has been replaced.
-pub const RUNNING_BINARY: &str = "/proc/self/exe";
 /// The environment variable that holds the [`Handover`].
 const HANDOVER_VARIABLE: &str = "_SARSEN_HANDOVER";
 
@@ -59,6 +57,8 @@ pub(crate) struct Trial {
     pub(crate) binary: PathBuf,
     /// The binary that supervises, and that the node returns to on failure.
     pub(crate) fallback: PathBuf,
+    /// The socket of the installer that reinstalls `fallback`, if one is needed.
+    pub(crate) installer: Option<PathBuf>,
     /// The time limit for [`Message::Passed`], in seconds.
     pub(crate) timeout_s: u64,
 }
@@ -66,8 +66,10 @@ pub(crate) struct Trial {
 /// A message from a supervised server.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Message {
-    /// The probe succeeded. A crash still causes a fallback.
+    /// The probe succeeded. A crash or a missing heartbeat still causes a fallback.
     Passed,
+    /// The server responds to requests, and sends its next message within this many seconds.
+    Heartbeat(u64),
     /// The rollout has ended. A crash no longer causes a fallback.
     TrialEnded,
     /// The server is shutting down and requests a fallback, for this reason.

@@ -153,6 +153,7 @@ impl Updater {
             let upload = Upload {
                 version: version.clone(),
                 binary: bytes.slice_ref(binary),
+                trailer: bundle.trailer().into(),
             };
             let text = bundle.manifest.to_owned();
             let signature = bundle.signature.to_owned();
@@ -190,10 +191,15 @@ impl Updater {
             }
         };
         let upload = upload.map(|upload| self.offer(upload));
+        let is_update = matches!(goal, Goal::Update(_));
         let plan = Plan {
             goal,
             gates,
             dry_run: options.dry_run,
+            caller_node: options
+                .wait_for_staging
+                .then(|| self.node.cluster_state.node())
+                .filter(|_| is_update),
             now_ms: self.node.cluster_state.now().as_millis(),
         };
         let id = self

@@ -10,14 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use proto::admin::ReadBinaryRequest;
-use release::{BuildInfo, Manifest, VERSION};
+use release::{BUNDLE_LEN_MAX, BuildInfo, Manifest, RUNNING_BINARY, VERSION};
 use rollout::{Goal, Target};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::timeout;
 use types::NodeId;
 
 use crate::update::binaries::{BinaryStore, publish};
-use crate::update::process::{RUNNING_BINARY, Trial, check_command};
+use crate::update::process::{Trial, check_command};
 use crate::update::{Updater, build_info, run_blocking};
 
 /// The number of bytes of a binary per message.
@@ -31,6 +31,8 @@ const OUTPUT_LEN_MAX: usize = 500;
 pub(crate) struct Upload {
     pub(crate) version: String,
     pub(crate) binary: Bytes,
+    /// See [`release::Bundle::trailer`].
+    pub(crate) trailer: Bytes,
 }
 
 impl Updater {
@@ -55,15 +57,11 @@ impl Updater {
         let failed = |error| storage_error(self.binaries.root(), &error);
         let binary = self.binaries.path(&target.version).map_err(failed)?;
         match (&manifest, goal) {
-            (Some(manifest), _) => {
-                drop(self.fetch(&self.binaries, manifest).await.map_err(failed)?)
-            }
+            // This node has run its retained binary, which need not be signed.
             (None, Goal::Rollback(_)) if binary.exists() => {}
-            (None, Goal::Rollback(_)) => {
-                return Err(
-                    "the node has no copy of this version; pass its bundle to the rollback"
-                        .to_owned(),
-                );
+            (Some(_), _) | (None, Goal::Rollback(_)) => {
+                let fetch = self.fetch(&self.binaries, &target.version, manifest.as_ref());
+                fetch.await.map_err(failed)?;
             }
             (None, _) => {
                 return Err(
@@ -75,14 +73,20 @@ impl Updater {
         }
         self.check(&binary, Some(&target.version)).await?;
         let store = self.binaries.clone();
-        let program = self.process.program().to_owned();
-        let fallback = run_blocking(move || store.retain_running(&program))
-            .await
-            .map_err(failed)?;
+        let installation = self.installation.clone();
+        let retain = move || {
+            // This changes nothing, but shows that the installer works and would accept a fallback.
+            if installation.installer.is_some() {
+                installation.install(&installation.program)?;
+            }
+            store.retain_running(&installation.program)
+        };
+        let fallback = run_blocking(retain).await.map_err(failed)?;
         let timeout_s = self.config.update.trial_timeout().as_secs();
         Ok(Some(Trial {
             binary,
             fallback,
+            installer: self.installation.installer.clone(),
             timeout_s,
         }))
     }
@@ -147,37 +151,9 @@ impl Updater {
         Ok(())
     }
 
-    /// Runs a binary's read-only check of this node's configuration and drives.
+    /// Checks that a binary could start on this node and join the cluster.
     async fn check(&self, binary: &Path, version: Option<&str>) -> Result<(), String> {
-        let cannot_run = |error| format!("cannot run {}: {error}", binary.display());
-        let mut command = check_command(binary);
-        command
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let child = run_blocking(move || command.spawn())
-            .await
-            .map_err(cannot_run)?;
-        let pid = Pid::from_child(&child);
-        let Ok(output) = timeout(CHECK_TIMEOUT, run_blocking(|| child.wait_with_output())).await
-        else {
-            // The blocking task reaps the child.
-            let _ = kill_process(pid, Signal::KILL);
-            return Err("the binary's check of the configuration timed out".to_owned());
-        };
-        let output = output.map_err(cannot_run)?;
-        match serde_json::from_slice(&output.stdout) {
-            Ok(build) if output.status.success() => self.check_compatible(&build, version),
-            _ => {
-                let text = String::from_utf8_lossy(&output.stderr).replace('\n', " ");
-                let text: String = text.trim().chars().take(OUTPUT_LEN_MAX).collect();
-                let error = format!(
-                    "the binary's check of the configuration failed ({}): {text}",
-                    output.status
-                );
-                Err(error.trim_end_matches([':', ' ']).to_owned())
-            }
-        }
+        self.check_compatible(&run_check(binary).await?, version)
     }
 
     /// Checks a release that this node will receive in an image or package.
@@ -189,7 +165,10 @@ impl Updater {
             .unwrap_or_else(std::env::temp_dir);
         let failed = |error| storage_error(&parent, &error);
         let store = BinaryStore::create_temporary(&parent).map_err(failed)?;
-        let result = match self.fetch(&store, manifest).await {
+        let result = match self
+            .fetch(&store, &manifest.build.version, Some(manifest))
+            .await
+        {
             Ok(binary) => self.check(&binary, Some(&manifest.build.version)).await,
             Err(error) => Err(failed(error)),
         };
@@ -197,16 +176,28 @@ impl Updater {
         result.and(removed.map_err(failed))
     }
 
-    /// Ensures that `store` has the binary of `manifest`, and returns its path.
-    async fn fetch(&self, store: &BinaryStore, manifest: &Manifest) -> io::Result<PathBuf> {
-        let path = store.path(&manifest.build.version)?;
-        if matches_manifest(&path, manifest).await {
+    /// Ensures that `store` has a signed binary of `version`, and returns its path. If `manifest` is
+    /// given, it must be that binary.
+    async fn fetch(
+        &self,
+        store: &BinaryStore,
+        version: &str,
+        manifest: Option<&Manifest>,
+    ) -> io::Result<PathBuf> {
+        let is_expected = |actual: Manifest| {
+            actual.build.version == version && manifest.is_none_or(|manifest| *manifest == actual)
+        };
+        let path = store.path(version)?;
+        if self.verify_binary(&path).await.is_ok_and(is_expected) {
             return Ok(path);
         }
+        let size = match manifest {
+            Some(manifest) => manifest.size,
+            None => fs::metadata(RUNNING_BINARY)?.len(),
+        };
         let store = store.clone();
-        let version = manifest.build.version.clone();
-        let size = manifest.size;
-        let partial = run_blocking(move || store.reserve(&version, size)).await?;
+        let owned_version = version.to_owned();
+        let partial = run_blocking(move || store.reserve(&owned_version, size)).await?;
         let peers = self
             .node
             .admin_client
@@ -216,14 +207,19 @@ impl Updater {
             .into_iter()
             .chain(peers.map(|peer| Some(peer.node)))
             .collect();
-        let mut error = io::Error::other("no online node has the release; start the update again");
+        let mut error = io::Error::other(match manifest {
+            Some(_) => "no online node has the release; start the update again",
+            None => {
+                "the node has no copy of this version, and no online node has a signed one; \
+                 pass its bundle to the rollback"
+            }
+        });
         for source in sources {
-            if let Err(write_error) = self.copy_binary(source, manifest, &partial).await {
+            if let Err(write_error) = self.copy_binary(source, version, &partial).await {
                 error = write_error;
                 break;
             }
-            if matches_manifest(&partial, manifest).await {
-                fs::set_permissions(&partial, fs::metadata(RUNNING_BINARY)?.permissions())?;
+            if self.verify_binary(&partial).await.is_ok_and(is_expected) {
                 return run_blocking(move || publish(&partial)).await;
             }
         }
@@ -232,18 +228,28 @@ impl Updater {
         Err(error)
     }
 
+    async fn verify_binary(&self, path: &Path) -> io::Result<Manifest> {
+        let keys = self.config.update.keys.clone();
+        let path = path.to_owned();
+        run_blocking(move || {
+            keys.verify_binary(File::open(path)?)
+                .map_err(io::Error::other)
+        })
+        .await
+    }
+
     /// Writes as much of the binary as a peer, or else this node, supplies.
     async fn copy_binary(
         &self,
         peer: Option<NodeId>,
-        manifest: &Manifest,
+        version: &str,
         path: &Path,
     ) -> io::Result<()> {
         let mut file = File::create(path)?;
         let mut offset = 0;
-        while offset < manifest.size {
+        while offset < BUNDLE_LEN_MAX as u64 {
             let request = ReadBinaryRequest {
-                version: manifest.build.version.clone(),
+                version: version.to_owned(),
                 offset,
             };
             let chunk = match peer.zip(self.node.admin_client.as_ref()) {
@@ -271,7 +277,7 @@ impl Updater {
         upload
     }
 
-    /// Returns up to 1 MiB of an uploaded or stored binary.
+    /// Returns up to 1 MiB of an uploaded, stored or running binary, with its trailer.
     ///
     /// # Errors
     ///
@@ -289,13 +295,21 @@ impl Updater {
             .find(|upload| upload.version == version);
         let path = self.binaries.path(&version);
         let read = move || {
-            if let Some(Upload { binary, .. }) = upload.as_deref() {
-                let start = binary
-                    .len()
-                    .min(usize::try_from(offset).unwrap_or(usize::MAX));
-                return Ok(binary.slice(start..binary.len().min(start + CHUNK_LEN)));
+            if let Some(Upload {
+                binary, trailer, ..
+            }) = upload.as_deref()
+            {
+                let offset = usize::try_from(offset).unwrap_or(usize::MAX);
+                let (part, start) = match offset.checked_sub(binary.len()) {
+                    Some(start) => (trailer, start.min(trailer.len())),
+                    None => (binary, offset),
+                };
+                return Ok(part.slice(start..part.len().min(start + CHUNK_LEN)));
             }
-            let mut file = File::open(path?)?;
+            let mut file = match File::open(path?) {
+                Err(_) if version == VERSION => File::open(RUNNING_BINARY)?,
+                stored => stored?,
+            };
             let mut chunk = Vec::with_capacity(CHUNK_LEN);
             file.seek(SeekFrom::Start(offset))?;
             file.take(CHUNK_LEN as u64).read_to_end(&mut chunk)?;
@@ -305,11 +319,36 @@ impl Updater {
     }
 }
 
-async fn matches_manifest(path: &Path, manifest: &Manifest) -> bool {
-    let path = path.to_owned();
-    let manifest = manifest.clone();
-    let check = move || Ok(manifest.check_binary(File::open(path)?).is_ok());
-    run_blocking(check).await.unwrap_or(false)
+/// Runs a binary's read-only check of this node's configuration and drives.
+pub(crate) async fn run_check(binary: &Path) -> Result<BuildInfo, String> {
+    let cannot_run = |error| format!("cannot run {}: {error}", binary.display());
+    let mut command = check_command(binary);
+    command
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
+    let child = run_blocking(move || command.spawn())
+        .await
+        .map_err(cannot_run)?;
+    let pid = Pid::from_child(&child);
+    let Ok(output) = timeout(CHECK_TIMEOUT, run_blocking(|| child.wait_with_output())).await else {
+        // The blocking task reaps the child.
+        let _ = kill_process(pid, Signal::KILL);
+        return Err("the binary's check of the configuration timed out".to_owned());
+    };
+    let output = output.map_err(cannot_run)?;
+    match serde_json::from_slice(&output.stdout) {
+        Ok(build) if output.status.success() => Ok(build),
+        _ => {
+            let text = String::from_utf8_lossy(&output.stderr).replace('\n', " ");
+            let text: String = text.trim().chars().take(OUTPUT_LEN_MAX).collect();
+            let error = format!(
+                "the binary's check of the configuration failed ({}): {text}",
+                output.status
+            );
+            Err(error.trim_end_matches([':', ' ']).to_owned())
+        }
+    }
 }
 
 fn storage_error(directory: &Path, error: &io::Error) -> String {

@@ -112,7 +112,7 @@ impl Updater {
         version
     }
 
-    async fn query_version(&self, url: &str) -> io::Result<String> {
+    pub(crate) async fn query_version(&self, url: &str) -> io::Result<String> {
         let header = timeout(LATEST_RELEASE_TIMEOUT, self.download(url, HEADER_LEN_MAX)).await??;
         let keys = &self.config.update.keys;
         let manifest = Bundle::parse(&header)

@@ -49,7 +49,7 @@ use crate::drives::offline_drive::OfflineDrive;
 
 pub(crate) use bootstrap_files::reinstate_key_versions;
 pub use bootstrap_files::{flush_bootstrap_files, maintain_bootstrap_files};
-pub use deployment_record::record_pools;
+pub use deployment_record::{is_new_machine, record_pools};
 pub use error::DiscoveryError;
 pub(crate) use expansion::check_strength;
 pub use inspect::INSPECT_TIMEOUT;

@@ -65,6 +65,6 @@ pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> 
         state_age_secs: ctx.cluster_state.staleness().as_secs(),
         has_quorum: !ctx.cluster_state.is_stalled(),
         deployment_id: ctx.state.deployment.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: release::VERSION.to_owned(),
     })
 }

@@ -16,7 +16,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use super::{Message, Process, Role, Trial, sys};
-use crate::update::binaries::install;
+use crate::update::binaries::Installation;
 
 /// How often messages and the deadline are checked. Signals and the child's exit act at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,6 +29,7 @@ const MESSAGE_LEN_MAX: usize = 64 << 10;
 struct ChildState {
     /// When the child is killed.
     deadline: Option<Instant>,
+    has_passed: bool,
     has_trial_ended: bool,
     is_stopping: bool,
     failure: Option<String>,
@@ -38,7 +39,7 @@ struct ChildState {
 /// Supervises the trial. Returns only if the node stops.
 pub(super) fn run(process: &Process, trial: &Trial) -> io::Result<ExitCode> {
     let mut state = ChildState {
-        deadline: Instant::now().checked_add(Duration::from_secs(trial.timeout_s)),
+        deadline: deadline_after(trial.timeout_s),
         ..ChildState::default()
     };
     let runtime = Builder::new_current_thread().enable_all().build();
@@ -51,14 +52,18 @@ pub(super) fn run(process: &Process, trial: &Trial) -> io::Result<ExitCode> {
         (_, _, Ok(status)) => format!("crashed ({status})"),
         (_, _, Err(error)) => format!("could not be started: {error}"),
     };
-    let fallback_reason = Some(match install(&trial.fallback, process.program()) {
+    let installation = Installation {
+        program: process.program().to_owned(),
+        installer: trial.installer.clone(),
+    };
+    let fallback_reason = Some(match installation.install(&trial.fallback) {
         Ok(()) => reason,
         Err(error) => format!("{reason}, and reinstalling the previous binary failed: {error}"),
     });
     let role = Role::Server { fallback_reason };
     // If the file has been deleted, this process still has the same binary open.
     drop(process.exec(&trial.fallback, role.clone()));
-    Err(process.exec(super::RUNNING_BINARY.as_ref(), role))
+    Err(process.exec(release::RUNNING_BINARY.as_ref(), role))
 }
 
 async fn run_child(
@@ -94,7 +99,7 @@ async fn run_child(
         let exit = child.try_wait()?;
         while let Ok(len) = messages.recv(&mut buffer) {
             if let Ok(message) = serde_json::from_slice(&buffer[..len]) {
-                state.apply(message);
+                state.apply(message, trial.timeout_s);
             }
         }
         if let Some(status) = exit {
@@ -107,8 +112,12 @@ async fn run_child(
             .deadline
             .is_some_and(|deadline| deadline <= Instant::now())
         {
-            let reason = || format!("did not become ready within {} s", trial.timeout_s);
-            state.failure.get_or_insert_with(reason);
+            let reason = if state.has_passed {
+                "stopped responding".to_owned()
+            } else {
+                format!("did not become ready within {} s", trial.timeout_s)
+            };
+            state.failure.get_or_insert(reason);
             to_send = Some(Signal::KILL);
         }
         if let Some(signal) = to_send {
@@ -119,10 +128,22 @@ async fn run_child(
 }
 
 impl ChildState {
-    fn apply(&mut self, message: Message) {
+    fn apply(&mut self, message: Message, timeout_s: u64) {
         match message {
-            Message::Passed => self.deadline = None,
-            Message::TrialEnded => self.has_trial_ended = true,
+            Message::Passed => {
+                self.has_passed = true;
+                self.deadline = deadline_after(timeout_s);
+            }
+            Message::Heartbeat(seconds) if self.has_passed && !self.has_trial_ended => {
+                self.deadline = deadline_after(seconds);
+            }
+            Message::Heartbeat(_) => {}
+            // The update can now be finalized, after which the old binary must not run.
+            Message::TrialEnded => {
+                self.has_trial_ended = true;
+                self.deadline = None;
+                self.failure = None;
+            }
             Message::Failed(reason) => {
                 self.failure = Some(reason);
                 self.deadline = Some(Instant::now() + SHUTDOWN_TIMEOUT);
@@ -133,9 +154,37 @@ impl ChildState {
     }
 }
 
+fn deadline_after(seconds: u64) -> Option<Instant> {
+    Instant::now().checked_add(Duration::from_secs(seconds))
+}
+
 /// Returns the child's exit code, or 128 plus the signal that killed it, as a shell does.
 fn exit_code(status: ExitStatus) -> ExitCode {
     let code = status.code().or(status.signal().map(|signal| 128 + signal));
     code.and_then(|code| u8::try_from(code).ok())
         .map_or(ExitCode::FAILURE, ExitCode::from)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn heartbeats_count_only_between_the_probe_and_the_end_of_the_trial() {
+        let mut state = ChildState {
+            deadline: deadline_after(60),
+            ..ChildState::default()
+        };
+        let mut apply = |message| {
+            state.apply(message, 60);
+            state
+                .deadline
+                .map(|deadline| Some(deadline) > deadline_after(600))
+        };
+        assert_eq!(apply(Message::Heartbeat(6000)), Some(false));
+        assert_eq!(apply(Message::Passed), Some(false));
+        assert_eq!(apply(Message::Heartbeat(6000)), Some(true));
+        assert_eq!(apply(Message::TrialEnded), None);
+        assert_eq!(apply(Message::Heartbeat(1)), None);
+    }
 }

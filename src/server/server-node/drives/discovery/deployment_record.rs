@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cluster_state::{ClusterState, State};
-use drive::{FormatLevel, TooOld};
+use drive::{FormatLevel, PathState, TooOld};
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use server_config::Config;
@@ -18,7 +18,7 @@ use support::write_atomic;
 use tokio::task::spawn_blocking;
 use types::DeploymentId;
 
-use crate::drives::discovery::{DiscoveryError, Topology};
+use crate::drives::discovery::{DiscoveryError, INSPECT_TIMEOUT, Topology, run_parallel};
 
 const FILE_NAME: &str = "deployment.json";
 const FSTAB: &str = "/etc/fstab";
@@ -75,6 +75,21 @@ fn find_directory(config: &Config, drives: &BTreeSet<PathBuf>) -> Option<PathBuf
         .min();
     let hash = blake3::hash(drives.first()?.as_os_str().as_encoded_bytes());
     Some(existing.unwrap_or_else(|| parent.join(format!("{:.16}", hash.to_hex()))))
+}
+
+/// Returns whether a node has a state directory without a record, or only empty drives. Blocks.
+pub fn is_new_machine(state_dir: Option<&Path>, drives: &[PathBuf]) -> bool {
+    if state_dir.is_some_and(|directory| !directory.join(FILE_NAME).exists()) {
+        return true;
+    }
+    let inspections = drives
+        .iter()
+        .cloned()
+        .map(|path| move || drive::inspect(&path));
+    let found = run_parallel(inspections.collect(), INSPECT_TIMEOUT);
+    found
+        .iter()
+        .all(|state| matches!(state, Some(PathState::Empty { .. } | PathState::Missing)))
 }
 
 /// Keeps the record's list of pools up to date. Never returns while the cluster state is open.
