@@ -105,6 +105,7 @@ require_brokers() {
 require_release_tools() {
     require 'command -v dpkg-shlibdeps && command -v objdump && command -v help2man' \
         dpkg-dev binutils help2man
+    require 'command -v rpmbuild' rpm
 }
 
 # Installs a conda-forge package into .tools, unless its program is in PATH.
@@ -138,6 +139,7 @@ require_packaging_test_tools() {
     require_release_tools
     require 'command -v systemd-analyze && command -v man && command -v zsh && command -v fish' \
         systemd man-db zsh fish
+    require_conda mc minio-client
     require_conda helm kubernetes-helm=4.2.0
 }
 

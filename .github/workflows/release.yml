@@ -1,7 +1,6 @@
 # Checked with actionlint, but not yet run on GitHub.
 #
-# The environment `release` needs the secret MINISIGN_SECRET_KEY, from `minisign -G -W`, and the
-# repository needs the variable SARSEN_RELEASE_PUBKEY.
+# The environment `release` needs the secret MINISIGN_SECRET_KEY, from `minisign -G -W`.
 name: Release
 on:
   push:
@@ -24,26 +23,25 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Build the packages
-        env:
-          SARSEN_RELEASE_PUBKEY: ${{ vars.SARSEN_RELEASE_PUBKEY }}
+      - name: Build the binary, without access to the key
         run: |
-          : "${SARSEN_RELEASE_PUBKEY:?set this repository variable}"
           grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml ||
             { echo "the tag differs from the version in Cargo.toml"; exit 1; }
           git config --global --add safe.directory "$PWD"
-          scripts/release
-      - name: Sign the update bundle
+          scripts/console
+          SARSEN_REQUIRE_CONSOLE=1 cargo build --release --locked -p server --features brokers
+      - name: Sign and package it
         env:
           KEY: ${{ secrets.MINISIGN_SECRET_KEY }}
         run: |
           trap 'rm -f ~/release.key' EXIT
           (umask 077 && printenv KEY > ~/release.key)
-          SARSEN_BINARY=target/release/sarsen scripts/release --bundle-only --key ~/release.key
+          SARSEN_BINARY=target/release/sarsen scripts/release --key ~/release.key \
+            --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/latest/download"
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.arch }}
-          path: target/dist/sarsen*
+          path: target/dist/*.*
 
   publish:
     needs: package
@@ -70,7 +68,7 @@ jobs:
           image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
           for arch in amd64 arm64; do
-            tar -xf target/dist/*-"$arch".bundle -C target sarsen
+            tar -xf target/dist/latest-linux-"$arch".bundle -C target sarsen
             tar -c Dockerfile docker -C target sarsen | docker buildx build --push \
               --platform "linux/$arch" --build-arg BUILDER=debian:12-slim --tag "$image-$arch" -
           done
