@@ -12,7 +12,7 @@ import subprocess
 import tempfile
 import threading
 
-from harness import BINARY, ROOT, wait_until
+from harness import BINARY, PASSWORD, ROOT, USER, wait_until
 from harness.admin_api import admin_request
 from harness.cli import ALIAS, client
 from harness.cluster.lab import Lab
@@ -38,14 +38,15 @@ def next_binary():
 class Releases:
     """A signing key, and a web server for the bundles that it signs."""
 
-    def __init__(self):
+    def __init__(self, host="127.0.0.1"):
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="sarsen-releases-"))
         self.key, public = self.directory / "release.key", self.directory / "release.pub"
         output("minisign", "-G", "-W", "-s", self.key, "-p", public)
         self.public_key = public.read_text().split()[-1]
         self.old = version_of(BINARY)
         handler = functools.partial(RedirectingHandler, directory=self.directory)
-        self.server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
+        self.server = http.server.ThreadingHTTPServer((host, 0), handler)
+        self.base_url = f"http://{host}:{self.server.server_port}"
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
     def close(self):
@@ -53,12 +54,12 @@ class Releases:
         shutil.rmtree(self.directory)
 
     def url(self, bundle):
-        return f"http://127.0.0.1:{self.server.server_port}/latest/{bundle.relative_to(self.directory)}"
+        return f"{self.base_url}/latest/{bundle.relative_to(self.directory)}"
 
     def release(self, binary):
         """Bundles a binary with `scripts/release`."""
         command = [ROOT / "scripts/release", "--bundle-only", "--key", self.key, "--output", self.directory]
-        output(*command, env={**os.environ, "SARSEN_BINARY": str(binary)})
+        output(*command, "--url", self.base_url, env={**os.environ, "SARSEN_BINARY": str(binary)})
         return next(self.directory.glob(f"sarsen-{version_of(binary)}-*.bundle"))
 
     @functools.cached_property
@@ -128,6 +129,14 @@ class UpdatableLab(Lab):
 
     def update(self, *args, error=None):
         return self.admin("update", ALIAS, *args, error=error)
+
+    def mc_update(self, *args):
+        """Runs `mc admin update` through the first node. Returns its exit code and output."""
+        host = f"http://{USER}:{PASSWORD}@{self.nodes[0].address}"
+        environment = {**os.environ, "HOME": str(self.front.home), f"MC_HOST_{ALIAS}": host}
+        command = ["mc", "admin", "update", "--yes", ALIAS, *args]
+        result = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=ROLLOUT_SECONDS)
+        return result.returncode, result.stdout + result.stderr
 
     def control(self, command, *args, error=None):
         return self.admin("update", command, ALIAS, *args, error=error)

@@ -9,11 +9,10 @@ from harness.assertions import wait_until
 
 ENVIRONMENT = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "HOME": "/tmp", "container": "sarsen-test"}
 
-# Arguments: an empty directory, the directory to mount at /mnt, and the command of process 1.
+# Arguments: a directory for the changes, the directory to mount at /mnt, and the command of process 1.
 SET_UP = """
-mount -t tmpfs none "$1"
 cd "$1"
-mkdir upper work root
+mkdir -p upper work root
 mount -t overlay -o lowerdir=/,upperdir=upper,workdir=work none root
 cd root
 for directory in dev run tmp; do mount -t tmpfs none $directory; done
@@ -27,7 +26,7 @@ mount -t sysfs -o ro none sys
 mount --bind "$2" mnt
 : > etc/fstab
 ip link set lo up
-mkdir host
+mkdir -p host
 pivot_root . host
 umount --lazy /host
 shift 2
@@ -37,7 +36,8 @@ exec "$@"
 
 # Starts no unit and runs no generator of the real machine.
 BOOT = """
-rm -rf /etc/systemd/system/* /lib/systemd/system/*.wants /lib/systemd/system-generators
+[ -e /booted ] || rm -rf /etc/systemd/system/* /lib/systemd/system/*.wants /lib/systemd/system-generators
+touch /booted
 mount -t cgroup2 none /sys/fs/cgroup
 exec /lib/systemd/systemd --unit=sysinit.target --default-standard-output=null
 """
@@ -46,19 +46,35 @@ exec /lib/systemd/systemd --unit=sysinit.target --default-standard-output=null
 class Sandbox:
     """Namespaces around a copy-on-write view of the root file system. Requires root.
 
-    Changes are kept in memory, except below /mnt, which is `self.mnt` outside.
+    Changes are kept in memory, except below /mnt, which is `self.mnt` outside. `network` is a
+    command prefix that enters a network namespace.
     """
 
-    def __init__(self, systemd=False):
-        self.systemd = systemd
+    def __init__(self, systemd=False, network=("unshare", "--net")):
+        self.systemd, self.network = systemd, network
 
     def __enter__(self):
         with contextlib.ExitStack() as stack:
-            home = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sarsen-sandbox-")))
-            self.mnt = home / "mnt"
+            self.home = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sarsen-sandbox-")))
+            self.mnt = self.home / "mnt"
             self.mnt.mkdir()
-            (home / "layers").mkdir()
-            command = "unshare --mount --net --pid --ipc --uts --cgroup --kill-child sh -ec".split()
+            subprocess.run(["mount", "--mkdir", "-t", "tmpfs", "none", self.home / "layers"], check=True)
+            stack.callback(subprocess.run, ["umount", "--lazy", self.home / "layers"], check=True)
+            self.boot()
+            stack.callback(lambda: self.running.close())
+            self.cleanup = stack.pop_all()
+        return self
+
+    def reboot(self):
+        """Kills all processes, and starts systemd and the enabled units again."""
+        self.running.close()
+        self.boot()
+        self.shell("systemctl start --no-block multi-user.target")
+
+    def boot(self):
+        with contextlib.ExitStack() as stack:
+            home = self.home
+            command = [*self.network, *"unshare --mount --pid --ipc --uts --cgroup --kill-child sh -ec".split()]
             command += [SET_UP, "sh", home / "layers", self.mnt]
             command += ["sh", "-ec", BOOT] if self.systemd else ["sleep", "infinity"]
             if self.systemd:
@@ -77,8 +93,7 @@ class Sandbox:
             wait_until("the sandbox is set up", (self.root / "run/sandbox-ready").exists)
             if self.systemd:
                 wait_until("systemd has started", lambda: self.succeeds("systemctl is-active sysinit.target"), 60)
-            self.cleanup = stack.pop_all()
-        return self
+            self.running = stack.pop_all()
 
     def __exit__(self, *_):
         self.cleanup.close()

@@ -1,4 +1,4 @@
-"""The tarball and the Debian package of `scripts/release`. Run by `scripts/soak packaging`."""
+"""The packages of `scripts/release`. Run by `scripts/soak packaging`."""
 
 import contextlib
 import filecmp
@@ -13,8 +13,11 @@ import textwrap
 import pytest
 
 from harness import BINARY, PASSWORD, ROOT, USER, wait_until
+from harness.admin_api import admin_request
+from harness.cluster.lab import Lab
+from harness.cluster.load import Load
 from harness.logs import ServerLog, read_file
-from harness.releases import Releases
+from harness.releases import ROLLOUT_SECONDS, Releases, next_binary, version_of
 from harness.sandbox import Sandbox
 
 pytestmark = pytest.mark.slow
@@ -34,15 +37,16 @@ def run(*command, **options):
     return result
 
 
-def build(output, binary=BINARY, umask=0o022, **variables):
-    environment = {**os.environ, "SARSEN_BINARY": str(binary), **variables}
-    run(ROOT / "scripts/release", "--fast", "--output", output, env=environment, umask=umask)
+def build(dist, output, *arguments, binary=BINARY, umask=0o022, **variables):
+    """Builds a release with the signing key of `dist`."""
+    environment = {**os.environ, "SARSEN_BINARY": str(binary), "XDG_CONFIG_HOME": str(dist / "config"), **variables}
+    run(ROOT / "scripts/release", "--fast", "--output", output, *arguments, env=environment, umask=umask)
 
 
 @pytest.fixture(scope="module")
 def dist(tmp_path_factory):
     path = tmp_path_factory.mktemp("dist")
-    build(path)
+    build(path, path, "--url", "http://127.0.0.1:8000")
     yield path
     shutil.rmtree(path)
 
@@ -60,15 +64,21 @@ def unpacked(dist, deb):
 
 @pytest.fixture
 def host(dist):
+    with machine(dist) as sandbox:
+        yield sandbox
+
+
+@contextlib.contextmanager
+def machine(dist, name="service", **options):
     """A machine that runs systemd and has the release files in /mnt."""
-    with Sandbox(systemd=True) as sandbox:
+    with Sandbox(systemd=True, **options) as sandbox:
         for file in filter(os.path.isfile, dist.iterdir()):
             os.link(file, sandbox.mnt / file.name)
         log = "[Service]\nStandardOutput=append:/mnt/server.log\n"
-        sandbox.write("/run/systemd/system/sarsen.service.d/log.conf", log)
+        sandbox.write("/usr/local/lib/systemd/system/sarsen.service.d/log.conf", log)
         # Container images exclude man pages, and updating their index is slow.
         sandbox.shell("rm -f /etc/dpkg/dpkg.cfg.d/* /var/lib/man-db/auto-update")
-        with ServerLog("service", lambda: read_file(sandbox.mnt / "server.log")):
+        with ServerLog(name, lambda: read_file(sandbox.mnt / "server.log")):
             yield sandbox
         print(sandbox.execute("tail -n 30 /mnt/server.log").stdout)
 
@@ -98,13 +108,13 @@ def check_object(host):
     host.shell(f"{CLIENT} cat store/photos/object | cmp - /tmp/object")
 
 
-def test_checksums_cover_both_packages(dist):
-    assert run("sha256sum", "--check", "SHA256SUMS", cwd=dist).stdout.count(": OK") == 2
+def test_checksums_cover_all_packages(dist):
+    assert run("sha256sum", "--check", "SHA256SUMS", cwd=dist).stdout.count(": OK") == 3
 
 
 def test_packages_are_identical_when_built_in_another_environment(dist, tmp_path):
     copy = shutil.copy(BINARY, tmp_path / "copy")
-    build(tmp_path / "dist", copy, umask=0o077, TZ="Asia/Tokyo", LC_ALL="C.UTF-8", TMPDIR=str(tmp_path))
+    build(dist, tmp_path / "dist", binary=copy, umask=0o077, TZ="Asia/Tokyo", LC_ALL="C.UTF-8", TMPDIR=str(tmp_path))
     assert (tmp_path / "dist/SHA256SUMS").read_text() == (dist / "SHA256SUMS").read_text()
     shutil.rmtree(tmp_path)
 
@@ -113,9 +123,12 @@ def test_tarball_has_the_files_of_a_prefix_owned_by_root(dist):
     with tarfile.open(next(dist.glob("*.tar.gz"))) as archive:
         members = archive.getmembers()
     assert {(member.uid, member.gid) for member in members} == {(0, 0)}
-    modes = {member.name.partition("/")[2]: member.mode for member in members if member.isfile()}
+    modes = {member.name.partition("/")[2]: member.mode for member in members if not member.isdir()}
     assert {name: mode for name, mode in modes.items() if "/man1/sarsen-" not in name} == {
         "bin/sarsen": 0o755,
+        "lib/sarsen/installer": 0o755,
+        "lib/systemd/system/sarsen-install.socket": 0o644,
+        "lib/systemd/system/sarsen-install@.service": 0o644,
         "lib/systemd/system/sarsen.service": 0o644,
         "share/bash-completion/completions/sarsen": 0o644,
         "share/doc/sarsen/LICENSE": 0o644,
@@ -129,7 +142,8 @@ def test_tarball_has_the_files_of_a_prefix_owned_by_root(dist):
 
 
 def test_deb_has_the_binary_the_licence_and_library_dependencies(deb, unpacked):
-    assert filecmp.cmp(unpacked / "usr/bin/sarsen", BINARY, shallow=False)
+    is_equal = (unpacked / "usr/bin/sarsen").read_bytes().rpartition(b"\n#sarsen-release ")[0] == BINARY.read_bytes()
+    assert is_equal
     assert filecmp.cmp(unpacked / "usr/share/doc/sarsen/copyright", ROOT / "LICENSE", shallow=False)
     assert re.search(r"libc6 \(>= [\d.]+\)", run("dpkg-deb", "--field", deb, "Depends").stdout)
 
@@ -221,11 +235,11 @@ def test_upgrade_keeps_the_server_running_and_purge_keeps_the_data(host):
 
 @pytest.mark.root
 @pytest.mark.next_release
-def test_update_waits_for_the_package_until_the_manual_makes_the_binary_writable(host):
+def test_update_waits_for_the_package_while_the_installer_is_masked(host):
     with contextlib.closing(Releases()) as releases:
         shutil.copy(releases.next, host.mnt / "next.bundle")
     key = f"echo SARSEN_UPDATE_MINISIGN_PUBKEY={releases.public_key} >> /etc/default/sarsen"
-    host.shell(f"dpkg --install /mnt/*.deb\n{CONFIGURE}\n{key}")
+    host.shell(f"dpkg --install /mnt/*.deb\n{CONFIGURE}\n{key}\nsystemctl mask --now sarsen-install.socket")
     start(host)
     store_object(host)
     update = f"{CLIENT} admin update"
@@ -233,7 +247,7 @@ def test_update_waits_for_the_package_until_the_manual_makes_the_binary_writable
     wait_until("the turn begins", lambda: "waiting for image" in host.shell(f"{update} status store"), 60)
     host.shell(f"{update} cancel store")
 
-    host.shell(manual_block("../operate/update.md", "shell", "ExecStart"))
+    host.shell("systemctl unmask sarsen-install.socket; systemctl start sarsen-install.socket")
     pid = service_property(host, "MainPID")
     host.shell(f"{update} store /mnt/next.bundle --yes")
     assert (service_property(host, "MainPID"), service_property(host, "NRestarts")) == (pid, "0")
@@ -242,7 +256,11 @@ def test_update_waits_for_the_package_until_the_manual_makes_the_binary_writable
     assert "stopping immediately" not in (host.mnt / "server.log").read_text()
     start(host)
     assert f"Version: {releases.new}" in host.shell(f"{CLIENT} admin info store")
+    assert host.shell("sarsen --version") == f"sarsen {releases.new}"
     check_object(host)
+
+    host.shell(manual_block("../operate/update.md", "shell", "install-release").replace("0.1.0", releases.old))
+    assert f"Version: {releases.old}" in host.shell(f"{CLIENT} admin info store")
 
 
 @pytest.mark.root
@@ -296,3 +314,130 @@ def test_unit_installs_from_the_source_tree_as_the_manual_describes(host):
     host.write("/etc/systemd/system/sarsen.service.d/override.conf", manual_block("systemd.md", "systemd", "Requires"))
     start(host)
     store_object(host)
+
+
+def test_release_refuses_mistakes_that_would_strand_the_nodes(dist, tmp_path):
+    assert (dist / "config/sarsen/release.key").stat().st_mode & 0o777 == 0o600
+    for keys, arguments, error in [
+        (dist, [version_of(BINARY)], "choose a higher one"),
+        (dist, ["1.02.0"], "is not a version"),
+        (dist, ["99.0.0"], "has version"),
+        (dist, ["--url", "releases.example"], "not an http or https URL"),
+        (tmp_path, [], "pass their key with --key"),
+    ]:
+        with pytest.raises(AssertionError, match=error):
+            build(keys, dist, *arguments)
+
+
+@pytest.mark.root
+def test_service_user_can_install_only_signed_binaries(host):
+    with contextlib.closing(Releases()) as foreign:
+        build(host.mnt, host.mnt / "foreign", "--key", foreign.key)
+    host.shell(f"""
+        dpkg --install /mnt/*.deb\n{CONFIGURE}
+        dpkg-deb --extract /mnt/foreign/*.deb /mnt/foreign
+        (echo '#!/bin/sh'; tail -n 1 /usr/bin/sarsen) > /mnt/forged
+        echo SARSEN_UPDATE_MINISIGN_PUBKEY={foreign.public_key} > /var/lib/sarsen/env
+        echo SARSEN_CONFIG_ENV_FILE=/var/lib/sarsen/env >> /etc/default/sarsen
+    """)
+    start(host)
+    send = """import socket, sys
+s = socket.socket(socket.AF_UNIX); s.connect("/run/sarsen-install.sock")
+s.sendfile(sys.stdin.buffer); s.shutdown(socket.SHUT_WR); print(s.makefile().read())"""
+    for user, file, reply in [
+        ("sarsen", "/usr/bin/sarsen", "installed"),
+        ("sarsen", "/bin/true", "is not signed"),
+        ("sarsen", "/mnt/forged", "does not match the digest"),
+        ("sarsen", "/mnt/foreign/usr/bin/sarsen", "not made with a trusted key"),
+        ("nobody", "/usr/bin/sarsen", "Permission denied"),
+    ]:
+        assert reply in host.execute(f"setpriv --reuid {user} /usr/bin/python3 -c '{send}' < {file} 2>&1").stdout
+    host.shell("cmp /usr/bin/sarsen /usr/lib/sarsen/installer")
+
+
+@pytest.mark.root
+@pytest.mark.next_release
+def test_rpm_installs_updates_itself_reverts_a_crash_and_keeps_data_on_removal(dist, host):
+    # The RPM database of a Debian machine lists no libraries.
+    host.shell(f"rpm --install --nodeps /mnt/*.rpm; rpm --verify --nodeps sarsen\n{CONFIGURE}")
+    assert "libc.so.6" in host.shell("rpm --query --requires sarsen")
+    start(host)
+    store_object(host)
+    build(dist, host.mnt / "next", "--bundle-only", binary=next_binary())
+    update, pid = f"{CLIENT} admin update", service_property(host, "MainPID")
+    host.shell(f"{update} store /mnt/next/latest-*.bundle --yes --no-wait")
+    wait_until("the new release runs", lambda: "verifying" in host.execute(f"{update} status store").stdout, 120)
+    host.shell(f"{update} pause store")
+    wait_until("it is installed", lambda: version_of(next_binary()) in host.shell("sarsen --version"), 120)
+    assert host.shell("stat -c '%U %a' /usr/bin/sarsen") == "root 755"
+    host.shell(f"pkill --signal KILL --parent {pid}")
+    wait_until("the node reverts", lambda: host.succeeds("cmp /usr/bin/sarsen /usr/lib/sarsen/installer"), 60)
+    check_object(host)
+
+    host.shell("rpm --upgrade --replacepkgs --nodeps /mnt/*.rpm")
+    assert service_property(host, "MainPID") == pid
+    host.shell("rpm --erase sarsen; test -s /etc/default/sarsen.rpmsave -a -s /var/lib/sarsen/cluster-secret")
+    assert not host.succeeds(f"test -e /proc/{pid} -o -e /run/sarsen-install.sock")
+
+
+@pytest.mark.root
+@pytest.mark.next_release
+def test_packaged_cluster_updates_reboots_replaces_a_node_rolls_back_and_finalizes(tmp_path):
+    old, new = version_of(BINARY), version_of(next_binary())
+    with contextlib.ExitStack() as stack:
+        # The lab supplies only the network and the clients.
+        lab = stack.enter_context(Lab(3, 0, network=True))
+        web = stack.enter_context(contextlib.closing(Releases(f"{lab.network.prefix}.254")))
+        hosts, machines = {}, {node: stack.enter_context(contextlib.ExitStack()) for node in lab.nodes}
+        volumes = " ".join(f"{node.endpoint}/mnt/drive1" for node in lab.nodes)
+
+        def install(node, version):
+            machines[node].close()
+            host = machine(web.directory, f"node{node.number}-{version}", network=node.command_prefix)
+            hosts[node] = machines[node].enter_context(host)
+            hosts[node].shell(f"""
+                dpkg --install /mnt/sarsen_{version}_*.deb\n{CONFIGURE}
+                printf '%s\\n' 'SARSEN_VOLUMES="{volumes}"' SARSEN_ADDRESS=:{node.port} \\
+                    SARSEN_PROMETHEUS_AUTH_TYPE=public >> /etc/default/sarsen
+                systemctl enable --now --no-block sarsen
+            """)
+
+        def assert_runs(version):
+            wait_until("all nodes are ready", lambda: all(node.is_ready() for node in lab.nodes), ROLLOUT_SECONDS)
+            lab.wait_healed()
+            assert [it["version"] for it in admin_request(first, "GET", "update/status")["nodes"]] == [version] * 3
+            assert {host.shell("sarsen --version") for host in hosts.values()} == {f"sarsen {version}"}
+
+        def admin(command):
+            return hosts[first].shell(f"MC_HOST_mycluster1=http://{USER}:{PASSWORD}@{first.address} {command}")
+
+        first, _, last = lab.nodes
+        build(tmp_path, web.directory, old, "--url", web.base_url)
+        for node in lab.nodes:
+            install(node, old)
+        shutil.copy(shutil.which("mc"), hosts[first].root / "usr/local/bin")
+        assert_runs(old)
+        load = Load({"any node": lab.front.keep_alive_client(retries=None)}, first.bucket(), "packages", pause=0.5)
+
+        build(tmp_path, web.directory, new, binary=next_binary())
+        with load:
+            assert f"from {old} to {new}" in admin("mc admin update mycluster1")
+            admin("sarsen admin update status --watch mycluster1")
+        assert_runs(new)
+        for host in hosts.values():
+            host.reboot()
+        assert_runs(new)
+
+        # This machine has never had the previous release.
+        install(last, new)
+        assert_runs(new)
+        with load:
+            admin("sarsen admin update rollback mycluster1")
+        assert_runs(old)
+
+        admin("sarsen admin update mycluster1")
+        admin("sarsen admin update finalize mycluster1")
+        install(last, old)
+        assert_runs(new)
+        print(load.finish())
+        assert not load.failures and load.writes() > 50

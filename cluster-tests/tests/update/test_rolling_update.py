@@ -12,12 +12,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import BINARY, MIB, NO_RETRIES, PASSWORD, USER, assert_error, wait_until
+from harness import BINARY, MIB, NO_RETRIES, assert_error, wait_until
 from harness.admin_api import admin_request
 from harness.cli import ALIAS
 from harness.cluster.load import Load
 from harness.iam import admin, new_user
-from harness.releases import UpdatableLab, next_binary, output, version_of
+from harness.releases import UpdatableLab, next_binary, version_of
 
 
 @contextlib.contextmanager
@@ -136,10 +136,9 @@ def test_mc_updates_a_cluster_whose_nodes_share_one_binary(releases):
         for node in lab.nodes:
             node.binary = lab.nodes[0].binary
         lab.start()
-        host = f"http://{USER}:{PASSWORD}@{lab.nodes[0].address}"
-        environment = {**os.environ, "HOME": str(lab.front.home), f"MC_HOST_{ALIAS}": host}
-        text = output("mc", "admin", "update", "--yes", ALIAS, releases.url(releases.next), env=environment)
-        assert text.count(f"from {releases.old} to {releases.new}") == 4, text
+        code, text = lab.mc_update(releases.url(releases.next))
+        assert (code, text.count(f"from {releases.old} to {releases.new}")) == (0, 4), text
+        assert lab.find(lab.status(), phase="done", version=releases.new)
         assert lab.wait_for_end()["state"] == "done"
         assert lab.versions() == [releases.new] * 4
         lab.control("rollback")

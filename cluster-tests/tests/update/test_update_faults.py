@@ -12,7 +12,7 @@ from harness import BINARY, MIB, wait_until
 from harness.admin_api import admin_request
 from harness.cli import ALIAS
 from harness.mounts import run
-from harness.releases import Releases, UpdatableLab
+from harness.releases import Releases, UpdatableLab, version_of
 
 
 def test_invalid_release_restarts_nothing(releases):
@@ -184,3 +184,70 @@ def test_restart_is_rejected_if_the_configuration_would_prevent_startup(releases
             file.write_text(f"{name}={value}\n")
             lab.admin("service", "restart", ALIAS, error=name)
         assert lab.starts() == [1] * nodes and all(node.is_ready() for node in lab.nodes)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_mc_reports_the_result_of_the_first_node(releases, nodes):
+    with UpdatableLab(releases, nodes) as lab:
+        code, text = lab.start().mc_update(releases.url(releases.faulty("exit 1")))
+        assert code != 0 and "crashed (exit status: 1)" in text and "upgraded" not in text, text
+        assert sum(lab.starts()) == nodes + 1, "a retry of the request does not repeat the update"
+
+        code, text = lab.mc_update(releases.url(releases.next))
+        assert code == 0 and f"from {releases.old} to {releases.new}" in text, text
+        assert lab.find(lab.status(), phase="done", version=releases.new)
+
+
+@pytest.mark.slow
+def test_hang_after_a_successful_probe_reverts_only_that_node(releases):
+    with UpdatableLab(releases, SARSEN_UPDATE_TIMEOUT="30s") as lab:
+        lab.start().update(releases.next, "--no-wait")
+        healthy = lab.wait_for_phase("done")
+        hung = lab.wait_for_phase("restarting")
+        lab.control("pause")
+        lab.wait_for_end()
+        os.kill(hung.child_pids()[0], signal.SIGSTOP)
+        wait_until("the node reverts", lambda: "stopped responding" in hung.log.read_text(), 90)
+        assert lab.versions() == [releases.new if node is healthy else releases.old for node in lab.nodes]
+        lab.control("resume", error="stopped responding")
+
+
+def reinstall(node, binary, keep_drives=False):
+    """Stops a node, and leaves it with nothing but `binary`."""
+    node.kill()
+    if not keep_drives:
+        node.wipe()
+        shutil.rmtree(node.home / ".sarsen")
+    shutil.rmtree(node.binary.parent)
+    node.binary.parent.mkdir()
+    shutil.copy(binary, node.binary)
+
+
+@pytest.mark.slow
+def test_replaced_node_fetches_the_release_of_the_cluster_and_can_roll_back(releases):
+    with UpdatableLab(releases, 3) as lab:
+        node = lab.start().nodes[-1]
+        lab.update(releases.next)
+        reinstall(node, BINARY)
+        node.start()
+        assert lab.versions() == [releases.new] * 3
+        lab.control("rollback")
+        assert lab.versions() == [releases.old] * 3
+
+
+@pytest.mark.slow
+def test_node_too_old_for_its_drives_fetches_the_release_only_if_it_trusts_the_signature(releases):
+    with UpdatableLab(releases, 3) as lab, contextlib.closing(Releases()) as other:
+        node = lab.start().nodes[-1]
+        lab.update(releases.next)
+        lab.control("finalize")
+        reinstall(node, BINARY, keep_drives=True)
+        node.variables["SARSEN_UPDATE_MINISIGN_PUBKEY"] = other.public_key
+        node.spawn()
+        assert node.process.wait(120) == 1 and "not made with a trusted key" in node.log.read_text()
+        assert version_of(node.binary) == releases.old
+
+        node.variables["SARSEN_UPDATE_MINISIGN_PUBKEY"] = releases.public_key
+        node.start()
+        assert lab.versions() == [releases.new] * 3
