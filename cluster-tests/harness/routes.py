@@ -97,6 +97,7 @@ S3 = [
 # - `primary`: only for the credential that a standby has issued to its primary.
 ADMIN = [
     ("PUT", "add-user", "accessKey=somebody", "CreateUser"),
+    ("POST", "check-secret-keys", "", "CreateUser"),
     ("DELETE", "remove-user", "accessKey=nobody", "DeleteUser"),
     ("GET", "list-users", "", "ListUsers"),
     ("GET", "user-info", "accessKey=nobody", "GetUser"),
@@ -227,6 +228,7 @@ ADMIN = [
     ("DELETE", "cancel-job", "id=none", "CancelBatchJob"),
     ("GET", "get-config-kv", "key=api", "ConfigUpdate"),
     ("PUT", "set-config-kv", "", "ConfigUpdate"),
+    ("POST", "validate-config-kv", "", "ConfigUpdate"),
     ("DELETE", "del-config-kv", "", "ConfigUpdate"),
     ("GET", "help-config-kv", "", "ConfigUpdate"),
     ("GET", "list-config-history-kv", "", "ConfigUpdate"),

@@ -29,6 +29,8 @@ pub(crate) enum ConfigOp {
     /// Returns all targets of a subsystem, or one `subsystem:target`.
     Get(String),
     Set,
+    /// Checks the body of a `Set`, without storing it or contacting external services.
+    Validate,
     Reset,
     /// Describes settings: the subsystem and key (empty for all), and whether to show environment
     /// variable names.
@@ -61,6 +63,7 @@ impl ConfigOp {
             }
             ("GET", "get-config-kv") => Self::Get(value("key")),
             ("PUT", "set-config-kv") => Self::Set,
+            ("POST", "validate-config-kv") => Self::Validate,
             ("DELETE", "del-config-kv") => Self::Reset,
             ("GET", "help-config-kv") => {
                 Self::Help(value("subSys"), value("key"), query.value("env").is_some())
@@ -106,6 +109,14 @@ impl ConfigOp {
                     settings.set_all(&text).map_err(config_error)
                 })
                 .await
+            }
+            Self::Validate => {
+                let text = ctx.decrypt_text_body().await?;
+                let old = stored_settings(ctx);
+                let mut settings = old.clone();
+                settings.set_all(&text).map_err(config_error)?;
+                validate(&mut settings, &old, ctx)?;
+                Ok(empty_response())
             }
             Self::Reset => {
                 let text = ctx.decrypt_text_body().await?;
@@ -218,10 +229,7 @@ pub(crate) async fn update_settings(
     let old = stored_settings(ctx);
     let mut settings = old.clone();
     change(&mut settings)?;
-    settings.restore_secrets(&old).map_err(config_error)?;
-    check_new_endpoints(&settings, &old)?;
-    let checked = ctx.deployment.validate_settings(&settings);
-    checked.map_err(|reason| config_error(settings.replace_env_names(&reason)))?;
+    validate(&mut settings, &old, ctx)?;
     if disables_root(&settings) && !disables_root(&old) {
         check_other_administrator(ctx).await?;
     }
@@ -237,6 +245,14 @@ pub(crate) async fn update_settings(
     let applied = HeaderValue::from_static("true");
     response.headers_mut().insert(APPLIED_HEADER, applied);
     Ok(response)
+}
+
+/// Restores the redacted secrets of new settings, and checks that nodes can apply them.
+fn validate(settings: &mut Settings, old: &Settings, ctx: &AdminContext) -> Result<(), S3Error> {
+    settings.restore_secrets(old).map_err(config_error)?;
+    check_new_endpoints(settings, old)?;
+    let checked = ctx.deployment.validate_settings(settings);
+    checked.map_err(|reason| config_error(settings.replace_env_names(&reason)))
 }
 
 /// Returns whether validated settings have `api root_access=off`, in any of its spellings.

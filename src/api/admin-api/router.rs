@@ -404,6 +404,7 @@ async fn read_signed_body(
 async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
     match op {
         Op::AddUser(name) => users::add(name, &ctx).await,
+        Op::CheckSecretKeys => users::check_secret_keys(&ctx).await,
         Op::RemoveUser(name) => users::remove(name, &ctx).await,
         Op::ListUsers(bucket) => users::list(bucket.as_ref(), &ctx).await,
         Op::UserInfo(name) => users::info(&name, &ctx),

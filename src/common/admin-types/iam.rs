@@ -13,6 +13,19 @@ use crate::info::ErasureLayout;
 /// Allowed lifetime of an expiring service account, in milliseconds: 15 minutes to 365 days.
 pub const SERVICE_ACCOUNT_LIFETIME_MS: std::ops::RangeInclusive<u64> = 900_000..=31_536_000_000;
 
+/// Minimum length of an access key, in bytes.
+pub const ACCESS_KEY_LEN_MIN: usize = 3;
+/// Allowed length of a secret key, in bytes.
+pub const SECRET_KEY_LEN: std::ops::RangeInclusive<usize> = 8..=256;
+/// Maximum length of a policy or group name, in bytes.
+pub const NAME_LEN_MAX: usize = 128;
+
+/// Returns whether a policy or group can have this name. Commas separate the names in lists.
+pub fn is_valid_name(name: &str) -> bool {
+    let legal = |c: char| c != ',' && !c.is_control();
+    name.trim() == name && name.len() <= NAME_LEN_MAX && name.chars().all(legal)
+}
+
 /// The request of `add-user`, and an entry of `users.json` in an IAM archive.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -24,6 +37,29 @@ pub struct AddUserRequest {
     pub policy: String,
     /// `enabled` or `disabled`. Empty means enabled.
     pub status: String,
+    /// Restricts what the request changes. A Sarsen extension.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only: Option<AddUserScope>,
+}
+
+/// The one effect that a request of `add-user` may have on the user's credential and status.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum AddUserScope {
+    /// Creates the user. An existing user is left unchanged.
+    Create,
+    /// Changes the secret key of an existing user, and keeps the status.
+    SecretKey,
+}
+
+/// An entry in the request of `check-secret-keys`. The response has one boolean for each.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SecretKeyCandidate {
+    /// The user's name.
+    pub access_key: String,
+    /// The secret key to compare with the user's.
+    pub secret_key: String,
 }
 
 /// The response of `user-info`. `list-users` returns a map of these by user name.

@@ -66,6 +66,7 @@ fn users(identities: &Identities) -> Value {
             secret_key: user.credential.secret_key.clone(),
             policy: String::new(),
             status: status_label(user.enabled),
+            only: None,
         };
         (name, entry)
     };

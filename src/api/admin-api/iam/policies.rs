@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin_types::iam::{
-    GroupMapping, PolicyAttachmentRequest, PolicyAttachmentResponse, PolicyEntities, PolicyInfo,
-    PolicyMapping, UserMapping,
+    GroupMapping, NAME_LEN_MAX, PolicyAttachmentRequest, PolicyAttachmentResponse, PolicyEntities,
+    PolicyInfo, PolicyMapping, UserMapping, is_valid_name,
 };
 use auth::{BUILT_IN, DistinguishedName, Policy, built_in};
 use cluster_state::{
@@ -21,12 +21,9 @@ use crate::response::{
     AdminResponse, empty_response, format_time, json_response, raw_json_response,
 };
 
-const NAME_LEN_MAX: usize = 128;
-
-/// Validates a policy or group name. Commas are not allowed, because they separate names in lists.
+/// Validates a policy or group name.
 pub(crate) fn check_name(name: &str) -> Result<(), S3Error> {
-    let legal = |c: char| c != ',' && !c.is_control();
-    if name.trim() == name && name.len() <= NAME_LEN_MAX && name.chars().all(legal) {
+    if is_valid_name(name) {
         Ok(())
     } else {
         Err(S3Error::new(

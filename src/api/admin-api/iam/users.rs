@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use admin_types::iam::{AddUserRequest, UserInfo};
-use auth::{AccessKey, Action};
+use admin_types::iam::{
+    ACCESS_KEY_LEN_MIN, AddUserRequest, AddUserScope, SECRET_KEY_LEN, SecretKeyCandidate, UserInfo,
+};
+use auth::{AccessKey, Action, SecretKey};
 use cluster_state::{Credential, IdentityChange, PolicyTarget, User};
 use s3_types::{ErrorCode, S3Error};
 use types::BucketName;
@@ -12,10 +14,6 @@ use crate::context::{AdminContext, delegation};
 use crate::iam::{AccountStatus, Realm, policies};
 use crate::request::split_names;
 use crate::response::{AdminResponse, empty_response, format_time, json_response};
-
-const NAME_LEN_MIN: usize = 3;
-const SECRET_LEN_MIN: usize = 8;
-const SECRET_LEN_MAX: usize = 256;
 
 fn user_info(user: &User) -> UserInfo {
     let policies = user.policies.iter().map(String::as_str);
@@ -37,7 +35,7 @@ pub(crate) fn status_label(enabled: bool) -> String {
 pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
     let name = &credential.access_key;
     let secret = &credential.secret_key;
-    if name.len() < NAME_LEN_MIN || AccessKey::parse(name).is_none() {
+    if name.len() < ACCESS_KEY_LEN_MIN || AccessKey::parse(name).is_none() {
         return Err(ErrorCode::XMinioAdminInvalidAccessKey.into());
     }
     if secret.contains(char::is_control) {
@@ -47,7 +45,7 @@ pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
             message,
         ));
     }
-    if (SECRET_LEN_MIN..=SECRET_LEN_MAX).contains(&secret.len()) {
+    if SECRET_KEY_LEN.contains(&secret.len()) {
         Ok(())
     } else {
         Err(ErrorCode::XMinioAdminInvalidSecretKey.into())
@@ -79,7 +77,18 @@ pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminRespons
         _ => return Err(ErrorCode::XMinioAdminInvalidArgument.into()),
     };
     let name = credential.access_key.clone();
-    if enabled && ctx.requester.identity().user() == Some(&credential.access_key) {
+    // Decrypting the body takes long enough for `ctx.state` to miss a concurrent creation.
+    let exists = ctx
+        .cluster_state
+        .view()
+        .identities
+        .users
+        .contains_key(&name);
+    if exists && new.only == Some(AddUserScope::Create) {
+        return Ok(empty_response());
+    }
+    let is_own = ctx.requester.identity().user() == Some(&name);
+    if enabled && is_own || new.only == Some(AddUserScope::SecretKey) {
         ctx.change_iam(IdentityChange::SetSecret { credential })
             .await?;
     } else {
@@ -110,17 +119,7 @@ pub(crate) async fn set(
     // A rejected request must not revoke any sessions.
     delegation::check_may_grant(ctx)?;
     let name = &credential.access_key;
-    if let Some(key) = ctx.state.identities.service_accounts.get(name) {
-        let message = format!(
-            "{name} is the access key of a service account of {}. Remove that service account, or \
-             choose another name.",
-            ctx.owner_of(key)
-        );
-        return Err(S3Error::new(
-            ErrorCode::XMinioInvalidIAMCredentials,
-            message,
-        ));
-    }
+    check_not_service_account(name, ctx)?;
     let existing = ctx.state.identities.users.get(name);
     if !enabled && existing.is_some_and(|user| user.enabled) {
         ctx.authorize(Action::DisableUser)?;
@@ -136,6 +135,59 @@ pub(crate) async fn set(
         enabled,
     })
     .await
+}
+
+fn check_not_service_account(name: &str, ctx: &AdminContext) -> Result<(), S3Error> {
+    if let Some(key) = ctx.state.identities.service_accounts.get(name) {
+        let message = format!(
+            "{name} is the access key of a service account of {}. Remove that service account, or \
+             choose another name.",
+            ctx.owner_of(key)
+        );
+        return Err(S3Error::new(
+            ErrorCode::XMinioInvalidIAMCredentials,
+            message,
+        ));
+    }
+    Ok(())
+}
+
+/// Reports whether users have the given secret keys.
+///
+/// Fails for any credential that the caller could not set with `add-user`, so that it is of no use
+/// for guessing passwords.
+pub(crate) async fn check_secret_keys(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    delegation::check_may_grant(ctx)?;
+    let candidates: Vec<SecretKeyCandidate> = ctx.decrypt_json_body().await?;
+    let mut matches = Vec::new();
+    for SecretKeyCandidate {
+        access_key,
+        secret_key,
+    } in candidates
+    {
+        let credential = Credential {
+            access_key,
+            secret_key,
+        };
+        check_credential(&credential)?;
+        let name = &credential.access_key;
+        check_not_service_account(name, ctx)?;
+        if name == ctx.root_access_key() {
+            let message = format!("{name} is the root access key. Choose another name.");
+            return Err(S3Error::new(
+                ErrorCode::XMinioInvalidIAMCredentials,
+                message,
+            ));
+        }
+        // In the console, changing one's own password requires the current one.
+        if ctx.is_console_session() && name == ctx.account_name() {
+            return Err(ErrorCode::AccessDenied.into());
+        }
+        let user = ctx.state.identities.users.get(name);
+        let stored = user.map(|user| SecretKey::new(&user.credential.secret_key));
+        matches.push(stored == Some(SecretKey::new(&credential.secret_key)));
+    }
+    json_response(&matches)
 }
 
 pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {

@@ -12,6 +12,7 @@ use types::BucketName;
 use crate::buckets::remote_targets::ReplicationOp;
 use crate::cluster::standby::StandbyOp;
 use crate::cluster::tenants::TenantOp;
+use crate::config::ConfigOp;
 use crate::iam::access::AccessOp;
 use crate::iam::links::LinkOp;
 use crate::iam::sessions::RevokeRequest;
@@ -32,6 +33,7 @@ pub(crate) const BODY_MAX: usize = 262_272;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Op {
     AddUser(String),
+    CheckSecretKeys,
     RemoveUser(String),
     /// Lists all users, or those whose policies refer to a bucket.
     ListUsers(Option<BucketName>),
@@ -124,6 +126,7 @@ impl Op {
         };
         Ok(Some(match (method.as_str(), path) {
             ("PUT", "add-user") => Self::AddUser(required("accessKey")?),
+            ("POST", "check-secret-keys") => Self::CheckSecretKeys,
             ("DELETE", "remove-user") => Self::RemoveUser(required("accessKey")?),
             ("GET", "list-users") => Self::ListUsers(bucket()?),
             ("GET", "user-info") => Self::UserInfo(required("accessKey")?),
@@ -272,7 +275,7 @@ impl Op {
     /// Returns the permission required of a caller with the given account name.
     pub(crate) fn required_access(&self, state: &State, account: &str) -> RequiredAccess {
         let any_of: &[Action] = match self {
-            Self::AddUser(_) | Self::RotateRoot => &[Action::CreateUser],
+            Self::AddUser(_) | Self::CheckSecretKeys | Self::RotateRoot => &[Action::CreateUser],
             Self::RemoveUser(_) => &[Action::DeleteUser],
             Self::ListUsers(_) => &[Action::ListUsers],
             Self::UserInfo(_) => &[Action::GetUser],
@@ -334,6 +337,8 @@ impl Op {
         matches!(
             self,
             Self::Access(_)
+                | Self::CheckSecretKeys
+                | Self::Cluster(ClusterOp::Settings(ConfigOp::Validate))
                 | Self::Node(NodeOp::BackgroundHealStatus)
                 | Self::Node(NodeOp::DryRunLifecycle(..))
                 | Self::Node(NodeOp::Heal(HealOp::Status(_)))

@@ -174,6 +174,7 @@ async fn add(
         secret_key: secret.clone(),
         policy: String::new(),
         status: "enabled".to_owned(),
+        only: None,
     };
     let add = AdminRequest::new(&client, Method::PUT, "add-user").query("accessKey", name);
     add.encrypted_json(&document)?.send().await?;
