@@ -245,6 +245,7 @@ impl Command {
                 | Self::Mirror(_)
                 | Self::Migrate(_)
                 | Self::Standby(_)
+                | Self::Admin(admin::AdminCommand::Apply(_))
                 | Self::Rm(_)
                 | Self::Mb(_)
                 | Self::Rb(_)

@@ -23,6 +23,9 @@ pub(crate) enum Error {
     /// A request failed.
     #[error(transparent)]
     Client(#[from] ClientError),
+    /// A setup file was not applied.
+    #[error(transparent)]
+    Setup(#[from] setup::Error),
     /// A command cannot use the response to a successful request.
     #[error("`{0}`: invalid response from the server")]
     InvalidResponse(String),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{Write, stderr};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use auth::{AccessKey, PayloadHash, SecretKey, Signer};
@@ -12,14 +13,16 @@ use http::response::Parts;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, Uri};
 use hyper::body::{Body, Incoming};
+use hyper::client::conn::http1::handshake;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use sha2::{Digest, Sha256};
 use support::{Backoff, RateLimiter};
+use tokio::io::DuplexStream;
 use tokio::time::sleep;
 use types::Timestamp;
 
@@ -62,6 +65,9 @@ pub struct Endpoint {
     pub virtual_hosted: Option<bool>,
 }
 
+/// Opens an HTTP connection to a server in this process.
+pub type InMemoryConnector = Arc<dyn Fn() -> DuplexStream + Send + Sync>;
+
 /// Options that apply to every request of a client.
 #[derive(Clone, Default)]
 pub struct TransportOptions {
@@ -86,6 +92,8 @@ pub struct TransportOptions {
     pub max_attempts: Option<u32>,
     /// The server whose responses are accepted.
     pub responder: Responder,
+    /// Replaces the network. Each request gets its own connection, without TLS.
+    pub in_memory: Option<InMemoryConnector>,
 }
 
 /// A response whose body has not been read yet.
@@ -553,9 +561,7 @@ impl S3Client {
     ) -> Result<Response<Incoming>, (Error, bool)> {
         let activity = body.activity();
         let http_request = self.build_request(request, region, body);
-        let response = self
-            .client
-            .request(http_request.map_err(|error| (error, true))?);
+        let response = self.transmit(http_request.map_err(|error| (error, true))?);
         let response = tokio::select! {
             biased;
             response = response => response,
@@ -563,10 +569,25 @@ impl S3Client {
                 return Err((self.unreachable(error.to_string()), false));
             }
         };
-        response.map_err(|error| match activity.take_source_error() {
+        response.map_err(|(reason, is_connect)| match activity.take_source_error() {
             Some(error) => (Error::Source(error), false),
-            None => (self.unreachable(root_cause(&error)), error.is_connect()),
+            None => (self.unreachable(reason), is_connect),
         })
+    }
+
+    /// Passes a request to a connection. The flag in the error is true if connecting failed.
+    async fn transmit(
+        &self,
+        request: Request<RequestBody>,
+    ) -> Result<Response<Incoming>, (String, bool)> {
+        let Some(connect) = &self.transport.in_memory else {
+            let response = self.client.request(request).await;
+            return response.map_err(|error| (root_cause(&error), error.is_connect()));
+        };
+        let failed = |error: hyper::Error| (root_cause(&error), false);
+        let (mut sender, connection) = handshake(TokioIo::new(connect())).await.map_err(failed)?;
+        tokio::spawn(connection);
+        sender.send_request(request).await.map_err(failed)
     }
 
     async fn read_response(

@@ -9,6 +9,7 @@
 //! - Listings and transfers of versions use constant memory.
 
 mod admin;
+mod anonymous;
 mod body;
 mod client;
 mod delete;
@@ -31,8 +32,9 @@ mod version;
 mod write;
 
 pub use admin::{AdminRequest, array_items, encrypt_request, parse_document, str_field};
+pub use anonymous::AnonymousAccess;
 pub use body::ByteStream;
-pub use client::{Download, Endpoint, S3Client, TransportOptions, now};
+pub use client::{Download, Endpoint, InMemoryConnector, S3Client, TransportOptions, now};
 pub use delete::Deleted;
 pub use error::{ApiError, Error};
 pub use json_lines::JsonLines;

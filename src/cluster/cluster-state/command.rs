@@ -20,6 +20,7 @@ use crate::limits::{Limits, Principal};
 use crate::node_ca::NodeCa;
 use crate::pools::RelocationStats;
 use crate::settings::SettingsChange;
+use crate::setup::SetupProgress;
 use crate::sites::SiteChange;
 use crate::state::PositionedDrive;
 use crate::transport::MESSAGE_LEN_MAX;
@@ -197,6 +198,15 @@ pub enum Command {
     Sites(SiteChange),
     /// Changes a control or checkpoint of background jobs.
     Jobs(JobsChange),
+    /// Records a node's progress with its setup file.
+    RecordSetup {
+        /// The node.
+        node: u64,
+        /// The keyed digest of the file's content.
+        digest: String,
+        /// How far the node is.
+        progress: SetupProgress,
+    },
     /// Sets or removes the rate limit of a user or bucket.
     SetRateLimit {
         /// Whether `name` is a user or a bucket.
@@ -274,6 +284,7 @@ impl Command {
             | Self::SetRollouts(_)
             | Self::Sites(_)
             | Self::Jobs(_)
+            | Self::RecordSetup { .. }
             | Self::SetRateLimit { .. }
             | Self::RaiseFormatLevel { .. }
             | Self::AddSessionKey { .. } => self,

@@ -187,6 +187,13 @@ fn job_commands_apply_without_losing_a_field() {
 }
 
 #[test]
+fn setup_commands_apply_without_losing_a_field() {
+    let state = apply_commands(1000, include_str!("golden/level-8/setup.jsonl"));
+    let expected = r#"{"applied":"ab","started":"ab","handled":{"1":"ab","2":"ab"}}"#;
+    assert_preserves(&state.setup, expected);
+}
+
+#[test]
 fn ldap_commands_apply_without_losing_a_field() {
     let state = apply_commands(6000, include_str!("golden/level-8/ldap.jsonl"));
     let users = &state.identities.users;

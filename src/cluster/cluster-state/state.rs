@@ -24,6 +24,7 @@ use crate::retained_quotas::RetainedQuota;
 use crate::root::RootVotes;
 use crate::session_keys::SessionKeys;
 use crate::settings::Settings;
+use crate::setup::SetupRecord;
 use crate::shared::Shared;
 use crate::sites::Sites;
 
@@ -152,6 +153,9 @@ pub struct State {
     /// The controls and checkpoints of background jobs.
     #[serde(default, skip_serializing_if = "Jobs::is_initial")]
     pub jobs: Shared<Jobs>,
+    /// Which setup files have been applied.
+    #[serde(default, skip_serializing_if = "SetupRecord::is_initial")]
+    pub setup: Shared<SetupRecord>,
 }
 
 impl State {
@@ -228,6 +232,11 @@ impl State {
             Command::SetRollouts(next) => self.set_rollouts(next)?,
             Command::Sites(change) => self.apply_site_change(change)?,
             Command::Jobs(change) => self.jobs.make_mut().apply(change),
+            Command::RecordSetup {
+                node,
+                digest,
+                progress,
+            } => self.setup.make_mut().record(*node, digest, *progress),
             Command::SetRateLimit { scope, name, limit } => {
                 self.set_rate_limit(*scope, name, *limit)
             }

@@ -253,6 +253,22 @@ macro_rules! table {
 
         pub(crate) const GROUPS: &[Group] = &[$($group::GROUP),*];
 
+        impl Key {
+            /// Checks the syntax and range of a value.
+            ///
+            /// # Errors
+            ///
+            /// Returns the description of the valid values.
+            pub fn check(&self, text: &str) -> Result<(), String> {
+                $($(
+                    if *self == $group::$name.key && $group::$name.parse(text).is_none() {
+                        return Err($group::$name.expected());
+                    }
+                )*)*
+                Ok(())
+            }
+        }
+
         #[test]
         fn defaults_are_valid() {
             $($(

@@ -41,6 +41,8 @@ table! {
         ENDPOINTS: String = text();
         /// File of `NAME=VALUE` lines. Each overrides the environment variable of the same name.
         CONFIG_ENV_FILE: PathBuf = path();
+        /// [Setup file](../deploy/setup-file.md) to apply at startup and when it changes.
+        SETUP_FILE: PathBuf = path();
         /// Root access key.
         ROOT_USER: String = text(), file(), unset("generated at the first start");
         /// Root secret key.

@@ -12,5 +12,6 @@ pub mod backup;
 mod node_admin;
 pub mod operator;
 mod pool_admin;
+pub mod setup_file;
 mod speedtest;
 pub mod update;

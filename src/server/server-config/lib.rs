@@ -116,6 +116,8 @@ pub struct Config {
     pub webhooks: Webhooks,
     /// The targets of bucket notifications, including disabled and invalid ones.
     pub notify_targets: Vec<notify::TargetSettings>,
+    /// The setup file to apply.
+    pub setup_file: Option<PathBuf>,
     /// The directory for data that must be kept off the drives.
     pub state_dir: Option<PathBuf>,
     /// The user's home directory, which holds the node's records if there is no state directory.
@@ -225,6 +227,7 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
         identity: identity::read(vars, certs_dir, &mut warnings)?,
         webhooks: webhooks::read(vars, certs_dir)?,
         notify_targets: notify_targets::read(&vars.to_map(), &BTreeMap::new()),
+        setup_file: vars.optional(&general::SETUP_FILE)?,
         state_dir: vars.optional(&general::STATE_DIR)?,
         home_dir: vars.value_by_full_name("HOME").map(PathBuf::from),
         cluster_secret: cluster_secret(vars)?,

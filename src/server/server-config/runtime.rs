@@ -27,6 +27,11 @@ impl StartupEnv {
             certs_dir: certs_dir.map(str::to_owned),
         }
     }
+
+    /// Looks up a variable by its full name, also in `CONFIG_ENV_FILE`.
+    pub fn variable(&self, name: &str) -> Option<String> {
+        self.vars.value_by_full_name(name)
+    }
 }
 
 impl Config {

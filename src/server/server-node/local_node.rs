@@ -15,6 +15,7 @@ use iam::Iam;
 use kms::Keyring;
 use maintenance::MaintenanceStats;
 use membership::{Member, Membership, NodeDriveStatus, NodeHealStatus};
+use parking_lot::Mutex;
 use placement::StorageClasses;
 use proto::admin::{CanSpareRequest, LockedKey};
 use s3_api::Quotas;
@@ -54,6 +55,14 @@ const CAN_SPARE_TIMEOUT: Duration = Duration::from_secs(2);
 const SHUTDOWN_HEAL_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The outcome of applying this node's setup file.
+pub struct SetupStatus {
+    /// Whether the health probes still wait for the file to be applied.
+    pub delays_readiness: bool,
+    /// Why the last attempt failed.
+    pub error: Option<String>,
+}
+
 /// Shared handles to the components of the running node.
 pub struct LocalNode {
     /// Becomes true when shutdown begins.
@@ -90,6 +99,8 @@ pub struct LocalNode {
     pub control: Arc<ServiceControl>,
     /// The root credential in this node's environment.
     pub configured_root: Option<Credential>,
+    /// The outcome of applying the setup file.
+    pub setup: Mutex<SetupStatus>,
     /// Takes CPU and memory profiles.
     pub profiler: Profiler,
     /// The metrics of the last day.
@@ -420,6 +431,8 @@ impl LocalNode {
             .contains(&self.cluster_state.node());
         let phase = if *self.draining.borrow() || is_drained {
             Phase::Draining
+        } else if self.setup.lock().delays_readiness {
+            Phase::Starting
         } else if !self.self_check().is_ready() {
             Phase::Faulty
         } else {
@@ -500,6 +513,7 @@ impl MonitoredNode for LocalNode {
         let members = self.admin_client.as_ref().map(NodeAdminClient::members);
         let classes = self.topology.sets.first().map(|set| self.classes(set));
         let upload_pool = &self.topology.options.limits.upload_pool;
+        let setup_failed = self.setup.lock().error.is_some();
         MetricsSnapshot {
             server: self.sources.node_info.node.clone(),
             health: self.health(),
@@ -528,6 +542,7 @@ impl MonitoredNode for LocalNode {
             slots_moving: state.pools.relocations.len() + usize::from(state.pools.needs_rebalance),
             is_leader: self.cluster_state.is_leader(),
             staleness_secs: self.cluster_state.staleness().as_secs(),
+            setup_failed,
             root_mismatch: mismatch_reason(self, &state).is_some(),
             node_ca: self.node_ca.version(),
             state_degraded: self.cluster_state.lacks_drives() || self.cluster_state.is_read_only(),

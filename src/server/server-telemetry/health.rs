@@ -42,7 +42,7 @@ impl Probe {
 /// The lifecycle phase of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
-    /// Opening drives and replaying logs.
+    /// Opening drives, replaying logs or applying the setup file.
     Starting,
     /// Serving requests.
     Serving,

@@ -295,6 +295,7 @@ mod tests {
                 is_leader: true,
                 staleness_secs: 0,
                 root_mismatch: false,
+                setup_failed: false,
                 node_ca: cluster_state::CaVersion::default(),
                 state_degraded: false,
                 self_check: Default::default(),

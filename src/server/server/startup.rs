@@ -14,8 +14,10 @@ use kms::Keyring;
 use maintenance::{Maintenance, MaintenanceConfigWatch};
 use membership::NodeDriveStatus;
 use s3_api::Quotas;
+use s3_client::InMemoryConnector;
 use server_admin::admin_backend::ClusterAdmin;
 use server_admin::operator::NodeAdminServer;
+use server_admin::setup_file;
 use server_admin::update::{AdoptionTrigger, Process, Updater, adopt_cluster_release};
 use server_config::{Config, IdentityConfig, Tls, find_local_node};
 use server_host::certs::trust::client_config;
@@ -42,7 +44,7 @@ use server_node::drives::status::drive_report;
 use server_node::drives::{degraded, reattach};
 use server_node::heal_jobs::HealJobs;
 use server_node::keyring::{disable_core_dumps, open_keyring, spawn_key_tasks};
-use server_node::local_node::LocalNode;
+use server_node::local_node::{LocalNode, SetupStatus};
 use server_node::maintenance_context::ClusterConditions;
 use server_node::node_admin_client::NodeAdminClient;
 use server_node::reloadable::{Reloadable, effective_config};
@@ -87,6 +89,9 @@ pub enum Error {
     /// This node could not open its drives or the cluster state, or join its cluster.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
+    /// The setup file is invalid. Only `--check` fails for this.
+    #[error(transparent)]
+    Setup(#[from] setup::Error),
     /// Erasure coding or hashing gave wrong results on this machine.
     #[error(
         "the erasure coding and hashing self-test failed: this machine may have faulty hardware"
@@ -167,6 +172,7 @@ struct Ports<S> {
     metrics: Arc<Metrics>,
     startup_gate: StartupGate<S>,
     console: ConsoleListener,
+    in_memory: InMemoryConnector,
     stop_tx: watch::Sender<bool>,
     /// Yields the number of connections that were still busy at shutdown.
     serving: JoinHandle<usize>,
@@ -204,6 +210,7 @@ impl<S: Service> Ports<S> {
             .await
             .map_err(Error::Bind)?;
         process.close_unused_sockets();
+        let local = server.clone();
         let serving = tokio::spawn(server.serve(listeners, stop_rx));
         Ok(Self {
             certificates,
@@ -214,6 +221,7 @@ impl<S: Service> Ports<S> {
             metrics,
             startup_gate,
             console,
+            in_memory: Arc::new(move || local.clone().connect_in_memory()),
             stop_tx,
             serving,
         })
@@ -281,6 +289,8 @@ async fn run(
     spawn_reporters(&node, ports.acceptor, started.previous_root.take());
     let service = ports.console.open(&config, &node, ports.metrics, service);
     ports.startup_gate.open(service);
+    let setup = setup_file::run(&config, &node, ports.in_memory);
+    background.tasks.spawn(setup);
     let generated_root = started.generated_root.take();
     let console = ports.console.addresses;
     announce(&config, &node, generated_root, interfaces, console)?;
@@ -311,6 +321,9 @@ async fn run(
 /// Runs the steps of startup that change nothing. The server may be running meanwhile. Blocks.
 pub(crate) fn check(config: &Config) -> Result<(), Error> {
     logging::filter(&config.output.filter)?;
+    if let Some(path) = &config.setup_file {
+        setup_file::load(path, &config.startup_env)?;
+    }
     erasure::self_test().map_err(|_| Error::SelfTest)?;
     let interfaces = interfaces();
     // The other modes generate missing files.
@@ -432,6 +445,10 @@ fn build_node(
         usage: background.usage.clone(),
         control: Arc::clone(context.control),
         configured_root: configured_root(config),
+        setup: parking_lot::Mutex::new(SetupStatus {
+            delays_readiness: config.setup_file.is_some(),
+            error: None,
+        }),
         profiler: Profiler::default(),
         samples: Default::default(),
         heal_jobs: HealJobs::new(&started.cluster_state, &started.store, runner),

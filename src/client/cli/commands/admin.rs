@@ -1,6 +1,7 @@
 //! `admin`: deployment and IAM administration.
 
 mod access;
+mod apply;
 pub(super) mod config;
 mod damage;
 mod events;
@@ -46,6 +47,8 @@ pub(crate) enum AdminCommand {
     /// Manage access keys (service accounts).
     #[command(subcommand)]
     Accesskey(keys::AccessKeyCommand),
+    /// Create and update the buckets, policies, users, groups and settings of a setup file.
+    Apply(apply::ApplyArgs),
     /// Show the identity and permissions of an alias.
     Whoami(access::WhoamiArgs),
     /// Explain and review access decisions.
@@ -127,6 +130,7 @@ impl AdminCommand {
             Self::Group(subcommand) => subcommand.run(session).await,
             Self::Policy(subcommand) => subcommand.run(session).await,
             Self::Accesskey(subcommand) => subcommand.run(session, "builtin").await,
+            Self::Apply(command) => command.run(session).await,
             Self::Whoami(command) => command.run(session).await,
             Self::Access(command) => command.run(session).await,
             Self::FaultTolerance(command) => command.run(session).await,

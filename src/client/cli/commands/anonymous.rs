@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
-use s3_client::{ApiRequest, S3Client};
+use s3_client::{AnonymousAccess, ApiRequest, S3Client};
 use serde_json::{Value, json};
 
 use crate::error::Error;
@@ -324,48 +324,11 @@ fn with_permission(mut policy: Value, target: &RemotePath, permission: Permissio
         remove_from_list(statement, "/Resource", &objects);
         remove_from_list(statement, "/Condition/StringEquals/s3:prefix", &target.key);
     }
-    let allow = |actions: Vec<&str>, resource: &str| json!({ "Effect": "Allow", "Principal": { "AWS": ["*"] }, "Action": actions, "Resource": [resource] });
-    let select_actions = |always: &[&'static str],
-                          reading: &[&'static str],
-                          writing: &[&'static str]|
-     -> Vec<&'static str> {
-        let reading = if permission.allows_read() {
-            reading
-        } else {
-            &[]
-        };
-        let writing = if permission.allows_write() {
-            writing
-        } else {
-            &[]
-        };
-        [always, reading, writing].concat()
+    let access = AnonymousAccess {
+        read: permission.allows_read(),
+        write: permission.allows_write(),
     };
-    if permission != Permission::Private {
-        if condition.is_null() {
-            let actions = select_actions(
-                &["s3:GetBucketLocation"],
-                &["s3:ListBucket"],
-                &["s3:ListBucketMultipartUploads"],
-            );
-            statements.push(allow(actions, &bucket));
-        } else if permission.allows_read() {
-            // Other servers reject an `s3:prefix` condition on the other two bucket actions.
-            let mut listing = allow(vec!["s3:ListBucket"], &bucket);
-            listing["Condition"] = condition.clone();
-            statements.push(listing);
-        }
-        let writing = [
-            "s3:PutObject",
-            "s3:DeleteObject",
-            "s3:AbortMultipartUpload",
-            "s3:ListMultipartUploadParts",
-        ];
-        statements.push(allow(
-            select_actions(&[], &["s3:GetObject"], &writing),
-            &objects,
-        ));
-    }
+    statements.extend(access.statements(&target.bucket, &target.key));
     policy["Statement"] = statements.into();
     policy
 }

@@ -690,6 +690,8 @@ fn cluster_state_metrics(page: &mut Page, snapshot: &MetricsSnapshot) {
         help,
         snapshot.root_mismatch,
     );
+    let help = "1 if this node's setup file is invalid or could not be applied.";
+    page.gauge("sarsen_setup_failed", help, snapshot.setup_failed);
     let name = "sarsen_cluster_state_snapshot_bytes";
     let help = "Uncompressed size of this node's last snapshot of the cluster state.";
     page.gauge(name, help, snapshot.snapshots.bytes as u64);

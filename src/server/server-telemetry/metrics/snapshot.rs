@@ -87,6 +87,8 @@ pub struct MetricsSnapshot {
     pub staleness_secs: u64,
     /// Whether this node's configured root credential is not the one in effect.
     pub root_mismatch: bool,
+    /// Whether this node's setup file is invalid or could not be applied.
+    pub setup_failed: bool,
     /// The version of the node CA in use.
     pub node_ca: cluster_state::CaVersion,
     /// Whether offline drives keep this node from storing the cluster state.

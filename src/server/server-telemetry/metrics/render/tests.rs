@@ -78,6 +78,7 @@ fn test_snapshot() -> MetricsSnapshot {
         is_leader: true,
         staleness_secs: 7,
         root_mismatch: false,
+        setup_failed: false,
         node_ca: cluster_state::CaVersion::default(),
         state_degraded: false,
         self_check: Default::default(),

@@ -1,0 +1,53 @@
+//! `admin apply`: applies a setup file.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use s3_client::Responder;
+use serde_json::json;
+use setup::Setup;
+
+use crate::error::Error;
+use crate::session::Session;
+
+/// Arguments of `admin apply`.
+#[derive(Args)]
+pub(crate) struct ApplyArgs {
+    /// Server alias.
+    alias: String,
+    /// Setup file in YAML or JSON.
+    file: PathBuf,
+    /// Only print the changes, and exit with status 1 if there are any.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl ApplyArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let setup = Setup::load(&self.file, &|name| std::env::var(name).ok())?;
+        let mut transport = session.transport.clone();
+        transport.responder = Responder::WithRequestId;
+        let name = session.parse_remote(&self.alias)?.alias;
+        let alias = session.config.alias(&name).unwrap_or_default();
+        let client = session.client_with(&name, &alias, transport)?;
+        let changes = setup.plan(&client).await?;
+        for change in &changes {
+            if !self.dry_run {
+                setup.execute(&client, change).await?;
+            }
+            let (kind, name) = change.subject();
+            let text = change.to_string();
+            let record =
+                json!({ "kind": kind, "name": name, "change": text, "dryRun": self.dry_run });
+            session.output.print(record, text)?;
+        }
+        let count = changes.len();
+        if self.dry_run && count > 0 {
+            return Err(Error::Usage(format!(
+                "changes pending: {count}; omit --dry-run to make them"
+            )));
+        }
+        let summary = format!("Everything is in place. Changes made: {count}.");
+        session.output.print(json!({ "changes": count }), summary)
+    }
+}

@@ -1,0 +1,228 @@
+//! Applies `SARSEN_SETUP_FILE` at startup and whenever its content changes (decision 0089).
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{Command, ProposeError, SetupAction, SetupProgress};
+use futures_util::future::BoxFuture;
+use http_client::CertVerifier;
+use s3_client::{Endpoint, InMemoryConnector, S3Client, TransportOptions};
+use server_config::{Config, StartupEnv};
+use server_node::local_node::LocalNode;
+use setup::{Change, Setup};
+use support::Backoff;
+use tokio::task::{JoinError, spawn_blocking};
+use tokio::time::{Instant, sleep};
+
+/// How often the file and its secrets are read.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The longest that readiness waits for the file to be applied.
+const READINESS_TIMEOUT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Setup(#[from] setup::Error),
+    #[error("failed to read the cluster state: {0}")]
+    Read(#[from] cluster_state::Error),
+    #[error("failed to record the setup file in the cluster state: {0}")]
+    Record(#[from] ProposeError),
+    #[error("the root credential is unusable: {0}")]
+    Root(#[from] s3_client::Error),
+    #[error("failed to read the setup file: {0}")]
+    Task(#[from] JoinError),
+    #[error(
+        "a retry would {0}, which undoes a change made since the last attempt; update the setup \
+         file, or run `sarsen admin apply`"
+    )]
+    Superseded(String),
+}
+
+impl Error {
+    fn is_transient(&self) -> bool {
+        match self {
+            Self::Setup(setup::Error::Request { is_transient, .. }) => *is_transient,
+            _ => matches!(self, Self::Read(_) | Self::Record(_)),
+        }
+    }
+}
+
+/// Reads a setup file and its secrets, with the variables of the server. Blocks.
+///
+/// # Errors
+///
+/// Fails if the file or a secret is unreadable or invalid.
+pub fn load(path: &Path, environment: &StartupEnv) -> Result<Setup, setup::Error> {
+    Setup::load(path, &|name| environment.variable(name))
+}
+
+/// Keeps applying the setup file, if there is one. `connector` leads to this node's APIs.
+pub fn run(
+    config: &Config,
+    node: &Arc<LocalNode>,
+    connector: InMemoryConnector,
+) -> BoxFuture<'static, ()> {
+    let watcher = config.setup_file.clone().map(|path| Watcher {
+        path,
+        environment: config.startup_env.clone(),
+        node: Arc::clone(node),
+        connector,
+    });
+    Box::pin(async move {
+        if let Some(watcher) = watcher {
+            tokio::join!(watcher.watch(), async {
+                sleep(READINESS_TIMEOUT).await;
+                watcher.node.setup.lock().delays_readiness = false;
+            });
+        }
+    })
+}
+
+/// The attempts to apply one content of the file.
+struct Attempts {
+    digest: String,
+    backoff: Backoff,
+    next_at: Instant,
+    /// The changes that the last attempt left undone.
+    remaining: Option<Vec<Change>>,
+}
+
+impl Attempts {
+    fn new(digest: String) -> Self {
+        Self {
+            digest,
+            backoff: BACKOFF,
+            next_at: Instant::now(),
+            remaining: None,
+        }
+    }
+}
+
+struct Watcher {
+    path: PathBuf,
+    environment: StartupEnv,
+    node: Arc<LocalNode>,
+    connector: InMemoryConnector,
+}
+
+impl Watcher {
+    async fn watch(&self) {
+        let mut attempts = None;
+        loop {
+            match self.read().await {
+                Ok(setup) => self.poll(&setup, &mut attempts).await,
+                Err(error) => self.report(Some(error)),
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn read(&self) -> Result<Setup, Error> {
+        let path = self.path.clone();
+        let environment = self.environment.clone();
+        Ok(spawn_blocking(move || load(&path, &environment)).await??)
+    }
+
+    async fn poll(&self, setup: &Setup, attempts: &mut Option<Attempts>) {
+        let digest = setup.digest(self.node.cluster_state.keyring_root());
+        let attempts = attempts.get_or_insert_with(|| Attempts::new(digest.clone()));
+        if attempts.digest != digest {
+            // Wait until it is read a second time, because the file may be half written.
+            *attempts = Attempts::new(digest);
+        } else if attempts.next_at <= Instant::now() {
+            let error = self.handle(setup, attempts).await.err();
+            if error.is_some() {
+                attempts.next_at = Instant::now() + attempts.backoff.next_delay();
+            }
+            self.report(error);
+        }
+    }
+
+    fn report(&self, error: Option<Error>) {
+        let mut status = self.node.setup.lock();
+        status.delays_readiness &= error.as_ref().is_some_and(Error::is_transient);
+        let error = error.map(|error| error.to_string());
+        if error.is_some() && error != status.error {
+            tracing::error!(path = %self.path.display(), error, "failed to apply the setup file");
+        }
+        status.error = error;
+    }
+
+    fn decide(&self, digest: &str) -> SetupAction {
+        let cluster_state = &self.node.cluster_state;
+        cluster_state
+            .view()
+            .setup
+            .decide(cluster_state.node(), digest)
+    }
+
+    async fn handle(&self, setup: &Setup, attempts: &mut Attempts) -> Result<(), Error> {
+        // A restart with an unchanged file needs no Raft quorum.
+        if self.decide(&attempts.digest) != SetupAction::Skip {
+            self.node.cluster_state.barrier().await?;
+        }
+        let progress = match self.decide(&attempts.digest) {
+            SetupAction::Skip => return Ok(()),
+            SetupAction::Adopt => SetupProgress::Adopted,
+            SetupAction::Apply => self.apply(setup, attempts).await?,
+        };
+        self.record(&attempts.digest, progress).await?;
+        tracing::info!(path = %self.path.display(), "setup file is applied");
+        Ok(())
+    }
+
+    async fn apply(&self, setup: &Setup, attempts: &mut Attempts) -> Result<SetupProgress, Error> {
+        let client = self.root_client()?;
+        let changes = setup.plan(&client).await?;
+        if let Some(remaining) = &attempts.remaining
+            && let Some(change) = changes.iter().find(|change| !remaining.contains(change))
+        {
+            return Err(Error::Superseded(change.to_string()));
+        }
+        self.record(&attempts.digest, SetupProgress::Started)
+            .await?;
+        let remaining = attempts.remaining.insert(changes);
+        while let Some(change) = remaining.first() {
+            // Once another node has finished, this plan could only undo later changes.
+            if self.decide(&attempts.digest) == SetupAction::Adopt {
+                return Ok(SetupProgress::Adopted);
+            }
+            setup.execute(&client, change).await?;
+            tracing::info!(%change, "applied a change from the setup file");
+            remaining.remove(0);
+        }
+        Ok(SetupProgress::Applied)
+    }
+
+    async fn record(&self, digest: &str, progress: SetupProgress) -> Result<(), Error> {
+        let command = Command::RecordSetup {
+            node: self.node.cluster_state.node(),
+            digest: digest.to_owned(),
+            progress,
+        };
+        self.node.cluster_state.propose(command).await?;
+        Ok(())
+    }
+
+    fn root_client(&self) -> Result<S3Client, s3_client::Error> {
+        let root = self.node.cluster_state.view().root.clone();
+        let root = root.ok_or_else(|| s3_client::Error::Config("it is not set".to_owned()))?;
+        let endpoint = Endpoint {
+            name: "localhost".to_owned(),
+            url: "http://localhost".to_owned(),
+            access_key: root.access_key,
+            secret_key: root.secret_key,
+            ..Endpoint::default()
+        };
+        let transport = TransportOptions {
+            in_memory: Some(Arc::clone(&self.connector)),
+            idle_timeout: Some(REQUEST_TIMEOUT),
+            ..TransportOptions::default()
+        };
+        let unused_tls = http_client::tls_config(CertVerifier::accept_any());
+        S3Client::new(&endpoint, unused_tls, transport)
+    }
+}
