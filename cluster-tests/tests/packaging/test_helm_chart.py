@@ -1,6 +1,7 @@
 """The Helm chart. Run by `scripts/soak packaging`.
 
 There is no Kubernetes here. `start_pod` does what the kubelet would do with the rendered pod.
+tests/kubernetes uses a real one.
 """
 
 import base64
@@ -13,7 +14,7 @@ import textwrap
 import pytest
 import yaml
 
-from harness import BINARY, PASSWORD, ROOT, USER, wait_until
+from harness import BINARY, PASSWORD, ROOT, SECRET, USER, wait_until
 from harness.logs import ServerLog, read_file
 from harness.sandbox import ENVIRONMENT, Sandbox
 
@@ -36,6 +37,22 @@ COMMON_MINIO_VALUES = {
     "affinity": {"nodeAffinity": {}},
     "users": [],
 }
+SETUP = {
+    "buckets": [
+        {"name": "2024", "policy": "download", "purge": False, "versioning": True, "objectlocking": False},
+        {"name": "locked", "versioning": False, "objectlocking": True},
+    ],
+    "users": [
+        {"accessKey": "ann@example.com", "secretKey": SECRET, "policy": "readonly, diagnostics"},
+        {"accessKey": "bob", "existingSecret": "users", "existingSecretKey": "bob", "enabled": False},
+    ],
+    "groups": [{"name": "staff", "members": ["bob"]}],
+    "settings": {"api": {"requests_max": 1000000}},
+}
+
+
+def policy_with(**fields):
+    return {"policies": [{"name": "own", "statements": [{"actions": ["s3:*"], **fields}]}]}
 
 
 def helm(*arguments, values):
@@ -44,10 +61,10 @@ def helm(*arguments, values):
 
 
 def role(manifest):
-    """Returns the kind, with a prefix for the console's resources, or `Headless` for that Service."""
+    """Returns the kind, with a prefix for the console and the setup file, or `Headless` for that Service."""
     if manifest.get("spec", {}).get("clusterIP") == "None":
         return "Headless"
-    return ("Console" if manifest["metadata"]["name"].endswith("-console") else "") + manifest["kind"]
+    return manifest["metadata"]["name"].partition("sarsen-")[2].capitalize() + manifest["kind"]
 
 
 def render(values):
@@ -61,12 +78,27 @@ def pod_spec(manifests):
     return manifests["StatefulSet"]["spec"]["template"]["spec"]
 
 
+def variables(manifests):
+    return {variable["name"]: variable.get("value") for variable in pod_spec(manifests)["containers"][0]["env"]}
+
+
+def setup_files(manifests):
+    """Returns the files of the setup Secret by their path in the pod."""
+    return {
+        f"/setup/{name}": base64.b64decode(data).decode() for name, data in manifests["SetupSecret"]["data"].items()
+    }
+
+
+def parse_setup_file(manifests):
+    return yaml.safe_load(setup_files(manifests)[variables(manifests)["SARSEN_SETUP_FILE"]])
+
+
 def claims(manifests):
     templates = manifests["StatefulSet"]["spec"].get("volumeClaimTemplates", [])
     return {claim["metadata"]["name"]: claim["spec"] for claim in templates}
 
 
-@pytest.mark.parametrize("values", [{}, {"mode": "standalone"}, TLS, COMMON_MINIO_VALUES])
+@pytest.mark.parametrize("values", [{}, {"mode": "standalone"}, TLS, COMMON_MINIO_VALUES, SETUP])
 def test_lint_passes(values):
     result = helm("lint", "--strict", values=values)
     assert result.returncode == 0, result.stdout + result.stderr
@@ -88,8 +120,17 @@ def test_values_in_the_manual_render():
         ({"image": {"repository": ""}}, "image.repository"),
         ({"rootPassword": ""}, "no valid root credentials"),
         ({"existingSecret": "root"}, "conflicts with rootUser"),
-        ({"buckets": [{"name": "photos"}]}, "buckets"),
-        ({"users": [{"accessKey": "ann"}]}, "users"),
+        ({"buckets": [{"name": "photos", "purge": True}]}, "never deletes data"),
+        ({"users": [{"accessKey": "ann"}]}, "needs one secret key"),
+        ({"users": [{**SETUP["users"][1], "secretKey": SECRET}]}, "needs one secret key"),
+        ({"svcaccts": [{"user": "ann"}]}, "svcaccts"),
+        (policy_with(condition=[{"Bool": {"a": "true"}}]), "condition"),
+        (policy_with(conditions=[{"Bool": None}]), "conditions"),
+        (policy_with(conditions=[{"Bool": ""}]), "Bool is invalid"),
+        (policy_with(conditions=[{"Bool": "a: true"}]), "Bool is invalid"),
+        (policy_with(conditions=[{"Bool": '"a": "true"}, "Null": {"b": "true"'}]), "Bool is invalid"),
+        (policy_with(conditions=[{"Bool": '"a": "true", "a": "false"'}]), "repeats a key"),
+        (policy_with(conditions=[{"Bool": '"a": "true"'}, {"Bool": {"a": False}}]), "repeats a key"),
         ({"policies": [{"name": "read"}]}, "policies"),
         ({"oidc": {"enabled": True}}, "oidc"),
         ({"pools": 2}, "pools"),
@@ -131,6 +172,65 @@ def test_common_minio_values_reach_the_manifests():
     assert rule["http"]["paths"][0]["backend"]["service"] == {"name": "sarsen", "port": {"number": 80}}
 
 
+def test_setup_file_is_empty_by_default():
+    assert not any(parse_setup_file(render({})).values())
+
+
+def test_buckets_and_users_are_translated():
+    manifests = render(SETUP)
+    setup = parse_setup_file(manifests)
+    assert setup["buckets"] == [
+        {"name": "2024", "anonymous": "download", "versioning": True},
+        {"name": "locked", "objectLock": True},
+    ]
+    ann, bob = setup["users"]
+    assert setup_files(manifests)[ann["secretKey"]["file"]] == SECRET
+    assert ann["policies"] == ["readonly", "diagnostics"]
+    assert bob == {"accessKey": "bob", "secretKey": {"file": "/user-secrets/users/bob"}, "enabled": False}
+    assert (setup["groups"], setup["settings"]) == (SETUP["groups"], SETUP["settings"])
+    assert SECRET not in str(manifests)
+
+
+def test_all_conditions_of_a_statement_are_kept():
+    conditions = [
+        {"StringLike": r'"aws:username": "a\":*", "s3:prefix": ["", "b/"]'},
+        {"StringLike": {"aws:Referer": "c"}, "Bool": {"aws:SecureTransport": False}},
+    ]
+    (policy,) = parse_setup_file(render(policy_with(effect="Deny", resources=["*"], conditions=conditions)))["policies"]
+    expected = {
+        "StringLike": {"aws:username": 'a":*', "s3:prefix": ["", "b/"], "aws:Referer": "c"},
+        "Bool": {"aws:SecureTransport": False},
+    }
+    assert policy["document"]["Statement"] == [
+        {"Effect": "Deny", "Action": ["s3:*"], "Resource": ["*"], "Condition": expected}
+    ]
+
+
+@pytest.mark.parametrize(
+    ("values", "url"),
+    [
+        ({"ingress": {"hosts": ["disabled.example"]}}, "http://sarsen.storage.svc.cluster.local:9000"),
+        ({"ingress": {"enabled": True, "hosts": ["*.s3.example", "s3.example", "other"]}}, "http://s3.example"),
+        (COMMON_MINIO_VALUES, "https://s3.example.com"),
+        ({"environment": {"MINIO_SERVER_URL": "https://own.example"}}, "https://own.example"),
+    ],
+)
+def test_server_url_follows_the_ingress(values, url):
+    assert [value for name, value in variables(render(values)).items() if name.endswith("SERVER_URL")] == [url]
+
+
+def test_pods_request_cpu_time():
+    assert pod_spec(render({}))["containers"][0]["resources"]["requests"]["cpu"]
+
+
+def test_service_account_is_created_or_named():
+    created = render({"serviceAccount": {"annotations": {"role": "storage"}}})
+    metadata = created["ServiceAccount"]["metadata"]
+    assert (metadata["name"], metadata["annotations"]) == (pod_spec(created)["serviceAccountName"], {"role": "storage"})
+    named = render({"serviceAccount": {"create": False, "name": "own"}})
+    assert "ServiceAccount" not in named and pod_spec(named)["serviceAccountName"] == "own"
+
+
 def test_console_has_its_own_service_and_ingress():
     manifests = render({"consoleService": {"port": 81}, "consoleIngress": {"enabled": True, "hosts": ["ui.example"]}})
     assert "Ingress" not in manifests
@@ -143,8 +243,8 @@ def test_console_has_its_own_service_and_ingress():
 def test_existing_secret_replaces_the_charts_secret():
     manifests = render({"rootUser": "", "rootPassword": "", "existingSecret": "root"})
     assert "Secret" not in manifests
-    variables = pod_spec(manifests)["containers"][0]["env"]
-    assert {variable["valueFrom"]["secretKeyRef"]["name"] for variable in variables[:2]} == {"root"}
+    environment = pod_spec(manifests)["containers"][0]["env"]
+    assert {variable["valueFrom"]["secretKeyRef"]["name"] for variable in environment[:2]} == {"root"}
 
 
 @pytest.mark.parametrize("persistence", [{}, {"enabled": False}, {"existingClaim": "old"}])
@@ -177,6 +277,10 @@ def start_pod(stack, manifests, sandbox):
     for mount in container["volumeMounts"]:
         path, volume = mount["mountPath"], f"/mnt/{mount['name']}"
         sandbox.shell(f"install -d -m 2775 -g {group} {volume}; mkdir -p {path}; mount --bind {volume} {path}")
+        if mount["name"] == "setup":
+            for file, text in setup_files(manifests).items():
+                sandbox.write(file, text)
+            continue
         if mount["name"] not in secrets:
             sandbox.shell(f"mkdir -m 700 {path}/lost+found")
             continue

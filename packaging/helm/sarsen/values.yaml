@@ -47,6 +47,27 @@ tls:
   # Keys in that Secret. For a Secret of type kubernetes.io/tls, set tls.crt and tls.key.
   publicCrt: public.crt
   privateKey: private.key
+# A Secret with the PEM certificates of private CAs, such as those of key servers, OIDC or LDAP.
+trustedCertsSecret: ""
+
+# The pods create and update these. Removing an entry deletes nothing.
+# Fields: name, policy (none, download, upload or public), versioning, objectlocking, quota, tags
+buckets: []
+# Fields: name, statements (each with effect, actions, resources and conditions)
+policies: []
+# Fields: accessKey, policy, enabled, and either secretKey or existingSecret and existingSecretKey
+users: []
+# As in docs/deploy/setup-file.md.
+groups: []
+settings: {}
+
+serviceAccount:
+  create: true
+  # Defaults to the name of the StatefulSet, or to `default` if `create` is false.
+  name: ""
+  annotations: {}
+  # Vault's Kubernetes authentication needs the token.
+  automountServiceAccountToken: false
 
 service:
   type: ClusterIP
@@ -86,6 +107,8 @@ extraVolumeMounts: []
 
 resources:
   requests:
+    # Without a CPU request, other pods can starve a node until its heartbeats time out.
+    cpu: 250m
     memory: 1Gi
 
 securityContext:

@@ -28,6 +28,26 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{ ternary "https" "http" .Values.tls.enabled }}
 {{- end }}
 
+{{- define "sarsen.serviceAccountName" -}}
+{{ .Values.serviceAccount.name | default (ternary (include "sarsen.fullname" .) "default" .Values.serviceAccount.create) }}
+{{- end }}
+
+{{- define "sarsen.serviceUrl" -}}
+{{ include "sarsen.scheme" . }}://{{ include "sarsen.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ int .Values.service.port }}
+{{- end }}
+
+{{/* The S3 URL that the console shows: the first ingress host without a wildcard, or the Service. */}}
+{{- define "sarsen.serverUrl" -}}
+{{- $ingress := .Values.ingress }}
+{{- $url := "" }}
+{{- range $ingress.hosts }}
+  {{- if and $ingress.enabled . (not (hasPrefix "*" .)) (not $url) }}
+    {{- $url = printf "%s://%s" (ternary "http" "https" (empty $ingress.tls)) . }}
+  {{- end }}
+{{- end }}
+{{- $url | default (include "sarsen.serviceUrl" .) }}
+{{- end }}
+
 {{/* The drive argument. A pod finds itself in it by the name that resolves to its own address. */}}
 {{- define "sarsen.drives" -}}
 {{- if eq .Values.mode "distributed" -}}
@@ -52,6 +72,23 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
     resources:
       requests:
         storage: {{ .size | quote }}
+{{- end }}
+
+{{/*
+Rejects a change to the drive list of the installed StatefulSet, other than of its scheme. It does
+not compare `replicas`, which is 0 while all pods are stopped. `helm template` skips the lookup.
+*/}}
+{{- define "sarsen.validateLayout" -}}
+{{- $requested := regexReplaceAll "^https?://" (include "sarsen.drives" .) "" }}
+{{- $statefulSet := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "sarsen.fullname" .) }}
+{{- range dig "spec" "template" "spec" "containers" list $statefulSet }}
+  {{- if eq .name "sarsen" }}
+    {{- $installed := regexReplaceAll "^https?://" (index .args 1) "" }}
+    {{- if ne $installed $requested }}
+      {{- fail (printf "the drives cannot change from %s to %s: restore mode, replicas, drivesPerNode and clusterDomain" $installed $requested) }}
+    {{- end }}
+  {{- end }}
+{{- end }}
 {{- end }}
 
 {{/* Checks the rules that involve several values, with messages that give the remedy. */}}
@@ -87,7 +124,7 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
   {{- fail "the consoleIngress has no host: set consoleIngress.hosts" }}
 {{- end }}
 {{- range $name, $_ := .Values.environment }}
-  {{- if regexMatch "^(SARSEN|MINIO)_(ADDRESS|ARGS|CERTS_DIR|ENDPOINTS|STATE_DIR|VOLUMES|ROOT_(USER|PASSWORD)(_FILE)?)$" $name }}
+  {{- if regexMatch "^(SARSEN|MINIO)_(ADDRESS|ARGS|CERTS_DIR|ENDPOINTS|SETUP_FILE|STATE_DIR|VOLUMES|ROOT_(USER|PASSWORD)(_FILE)?)$" $name }}
     {{- fail (printf "environment.%s conflicts with a setting of the chart: remove it" $name) }}
   {{- end }}
 {{- end }}

@@ -1,9 +1,17 @@
 {{- include "sarsen.validate" . }}
+{{- include "sarsen.validateLayout" . }}
 {{- $distributed := eq .Values.mode "distributed" }}
 {{- $persistence := .Values.persistence }}
 {{- $drives := untilStep 1 (int (add1 .Values.drivesPerNode)) 1 }}
 {{- $secret := .Values.existingSecret | default (include "sarsen.fullname" .) }}
 {{- $scheme := include "sarsen.scheme" . }}
+{{- $environment := .Values.environment | default dict }}
+{{- $userSecrets := dict }}
+{{- range .Values.users }}
+  {{- with .existingSecret }}
+    {{- $_ := set $userSecrets (printf "users-%s" (sha256sum . | trunc 16)) . }}
+  {{- end }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -29,7 +37,8 @@ spec:
       {{- end }}
     spec:
       enableServiceLinks: false
-      automountServiceAccountToken: false
+      serviceAccountName: {{ include "sarsen.serviceAccountName" . | quote }}
+      automountServiceAccountToken: {{ .Values.serviceAccount.automountServiceAccountToken }}
       # A stopping node waits up to 10 seconds for healing and 30 for requests.
       terminationGracePeriodSeconds: 60
       securityContext:
@@ -71,11 +80,17 @@ spec:
                 secretKeyRef: {name: {{ $secret | quote }}, key: rootPassword}
             - name: SARSEN_STATE_DIR
               value: /state
-            {{- if .Values.tls.enabled }}
+            - name: SARSEN_SETUP_FILE
+              value: /setup/setup.yaml
+            {{- if not (pick $environment "SARSEN_SERVER_URL" "MINIO_SERVER_URL") }}
+            - name: SARSEN_SERVER_URL
+              value: {{ include "sarsen.serverUrl" . | quote }}
+            {{- end }}
+            {{- if or .Values.tls.enabled .Values.trustedCertsSecret }}
             - name: SARSEN_CERTS_DIR
               value: /certs
             {{- end }}
-            {{- range $name, $value := .Values.environment }}
+            {{- range $name, $value := $environment }}
             - name: {{ $name | quote }}
               {{- /* Helm reads numbers as floats, and would print 1000000 as 1e+06. */}}
               value: {{ ternary (int64 $value) $value (kindIs "float64" $value) | quote }}
@@ -118,6 +133,13 @@ spec:
             {{- if .Values.tls.enabled }}
             - {name: certs, mountPath: /certs, readOnly: true}
             {{- end }}
+            {{- if .Values.trustedCertsSecret }}
+            - {name: trusted-certs, mountPath: /certs/CAs, readOnly: true}
+            {{- end }}
+            - {name: setup, mountPath: /setup, readOnly: true}
+            {{- range $volume, $name := $userSecrets }}
+            - {name: {{ $volume }}, mountPath: "/user-secrets/{{ $name }}", readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -141,6 +163,17 @@ spec:
             items:
               - {key: {{ .Values.tls.publicCrt | quote }}, path: public.crt}
               - {key: {{ .Values.tls.privateKey | quote }}, path: private.key}
+        {{- end }}
+        {{- with .Values.trustedCertsSecret }}
+        - name: trusted-certs
+          secret: {secretName: {{ quote . }}}
+        {{- end }}
+        - name: setup
+          secret: {secretName: {{ include "sarsen.fullname" . }}-setup}
+        {{- range $volume, $name := $userSecrets }}
+        # Optional, so that the missing Secret of one user does not stop S3 for all.
+        - name: {{ $volume }}
+          secret: {secretName: {{ quote $name }}, optional: true}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
