@@ -32,6 +32,6 @@ ENV MINIO_ROOT_USER_FILE=access_key MINIO_ROOT_PASSWORD_FILE=secret_key MINIO_KM
 ENV SARSEN_UPDATE_METHOD=external
 VOLUME /data
 EXPOSE 9000 9001
-HEALTHCHECK --interval=5s --timeout=5s --start-period=1m CMD ["sarsen-health"]
+HEALTHCHECK --interval=5s --timeout=30s --start-period=10m CMD ["sarsen-health"]
 ENTRYPOINT ["docker-entrypoint.sh"]
 CMD ["server", "/data", "--console-address", ":9001"]

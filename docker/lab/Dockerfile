@@ -7,6 +7,6 @@ RUN apt-get update -q \
     && rm -rf /var/lib/apt/lists/*
 COPY prepare /usr/bin/
 COPY haproxy.cfg /etc/haproxy/
-HEALTHCHECK --interval=2s --timeout=5s --start-period=1m \
-    CMD ["curl", "-fsSk", "--max-time", "4", "-o", "/dev/null", "https://127.0.0.1:9000/minio/health/ready"]
+HEALTHCHECK --interval=2s --timeout=30s --start-period=10m \
+    CMD ["curl", "-fsSk", "--max-time", "20", "-o", "/dev/null", "https://127.0.0.1:9000/minio/health/ready"]
 CMD ["haproxy", "-f", "/etc/haproxy/haproxy.cfg"]

@@ -14,6 +14,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
+import yaml
 
 from harness import BINARY, ROOT, free_port
 from harness.logs import ServerLog
@@ -177,6 +178,11 @@ def compose_lab(started_lab, request):
 
 def test_images_are_built():
     run("docker", "image", "inspect", "sarsen", "sarsen-lab")
+
+
+def test_compose_builds_each_image_once():
+    services = yaml.safe_load((ROOT / "docker-compose.yml").read_text())["services"].values()
+    assert sorted(service["image"] for service in services if "build" in service) == ["sarsen", "sarsen-lab"]
 
 
 def test_default_command_serves_and_stops_on_sigterm():
@@ -532,6 +538,29 @@ def shards(number):
     """Returns the node's shard file paths without their extensions."""
     found = run(*exec_prefix(number), "sh", "-c", "find /data?/shards -type f").split()
     return {path.partition(".")[0] for path in found}
+
+
+@pytest.mark.usefixtures("compose_lab")
+def test_setup_file_creates_its_bucket():
+    Client().curl("demo", "--head")
+
+
+@pytest.mark.usefixtures("compose_lab")
+def test_console_shows_the_published_s3_address():
+    config = run(
+        "curl", "--fail", "--insecure", "--retry", "5", f"https://{ENVIRONMENT['LAB_CONSOLE_ADDRESS']}/api/config"
+    )
+    assert json.loads(config)["serverUrl"] == f"https://{ENVIRONMENT['LAB_ADDRESS']}"
+
+
+@pytest.mark.usefixtures("compose_lab")
+def test_node_is_restarted_after_it_exits():
+    *_, container = prefix = exec_prefix(4)
+    run(*prefix, "sh", "-c", "kill 1")
+    inspect = ["docker", "inspect", "--format", "{{.RestartCount}} {{.State.Health.Status}}", container]
+    wait_until("node 4 is healthy again", lambda: run(*inspect) == "1 healthy\n", within=120)
+    url = "https://127.0.0.1:9000/minio/health/cluster?maintenance=true"
+    wait_until("another node is safe to stop", lambda: node_can_fetch(1, url), within=120)
 
 
 @pytest.mark.usefixtures("compose_lab")
