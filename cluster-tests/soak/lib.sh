@@ -46,6 +46,18 @@ require_keycloak() {
         fail "could not download Keycloak with Maven"
 }
 
+require_kubernetes() {
+    local packages=(kubernetes-{server,node,client}=1.34.3 kubernetes-helm=4.2.0 etcd=3.4.16 coredns=1.8.4)
+    require_server 'command -v containerd && command -v runc' containerd containerd runc
+    require 'test -x /usr/lib/cni/bridge && command -v iptables' containernetworking-plugins iptables
+    export KUBERNETES_TOOLS=$PWD/.tools/kubernetes
+    if [ "$(cat "$KUBERNETES_TOOLS/installed.txt" 2>/dev/null)" = "${packages[*]}" ]; then return; fi
+    log "installing Kubernetes into .tools"
+    micromamba create --quiet --yes -p "$KUBERNETES_TOOLS" -c conda-forge "${packages[@]}" ||
+        fail "could not install Kubernetes with micromamba"
+    echo "${packages[*]}" > "$KUBERNETES_TOOLS/installed.txt"
+}
+
 # Prints COUNT, or a twentieth of it with --quick.
 scale() { echo $((($1 + divisor - 1) / divisor)); } # COUNT
 shard() { pytest -n "$workers" --shard "$part/$((parts * divisor))" "$@"; }
