@@ -548,7 +548,14 @@ def test_setup_file_creates_its_bucket():
 @pytest.mark.usefixtures("compose_lab")
 def test_console_shows_the_published_s3_address():
     config = run(
-        "curl", "--fail", "--insecure", "--retry", "5", f"https://{ENVIRONMENT['LAB_CONSOLE_ADDRESS']}/api/config"
+        "curl",
+        "--fail",
+        "--header",
+        "X-Sarsen-Console: 1",
+        "--insecure",
+        "--retry",
+        "5",
+        f"https://{ENVIRONMENT['LAB_CONSOLE_ADDRESS']}/api/config",
     )
     assert json.loads(config)["serverUrl"] == f"https://{ENVIRONMENT['LAB_ADDRESS']}"
 
