@@ -145,6 +145,7 @@ ADMIN = [
     ("GET", "share-links", "all=true", "ListUsers +ListServiceAccounts"),
     ("DELETE", "share-links", "id=none", "RemoveServiceAccount"),
     ("GET", "share-links/self", "", "link ListServiceAccounts"),
+    ("GET", "advisor", "", "ServerInfo"),
     ("GET", "fault-tolerance", "", "ServerInfo"),
     ("GET", "fault-tolerance", "bucket=none&key=none", "InspectData +ServerInfo"),
     ("GET", "metrics-history", "", "ServerInfo Prometheus"),

@@ -164,6 +164,16 @@ groups:
     expr: increase(sarsen_notify_target_dropped_total{job="sarsen-node"}[15m]) > 0
     labels: {severity: warning}
     annotations: {summary: "{{ $labels.server }} dropped events for {{ $labels.target_id }}"}
+  - alert: SarsenAdvisorCritical
+    expr: max by (check) (sarsen_advisor_finding{severity="critical"}) > 0
+    for: 2m
+    labels: {severity: critical}
+    annotations: {summary: "The advisor reports {{ $labels.check }}; run sarsen doctor"}
+  - alert: SarsenAdvisorWarning
+    expr: max by (check) (sarsen_advisor_finding{severity="warning"}) > 0
+    for: 30m
+    labels: {severity: warning}
+    annotations: {summary: "The advisor reports {{ $labels.check }}; run sarsen doctor"}
   - alert: SarsenJobPaused
     expr: max by (kind) (sarsen_job_state{job="sarsen-node", state="paused"}) > 0
     for: 6h

@@ -7,6 +7,7 @@ import pytest
 
 from harness import Server, wait_until
 from harness.admin_api import admin_request
+from harness.advisor import wait_for_findings
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.jobs import ITEMS, JOB_SECONDS, Job, create_items
 from harness.key_rotation import finish_rewrap, json_request, restart, static_keys
@@ -44,6 +45,7 @@ def test_rebuild_resumes_and_verifies_all_keys_before_the_drive_counts():
         server.stop()
         wipe_drive(server.drives[0])
         server.start()
+        wait_for_findings(server, "drive-rebuilding", "heal-paused")
         remaining = crash_midway(job)
         wait_healed(server)
         assert job.status()["items"] > ITEMS and job.status()["items"] % ITEMS == remaining
@@ -163,4 +165,5 @@ def test_status_commands_report_a_pause():
         Job(server, "rebalance").control("pause")
         assert "heal is paused" in client.run("admin", "heal", "site")[2]
         assert "rebalance is paused" in client.run("admin", "decommission", "status", "site")[2]
-        assert "Paused background jobs: heal, rebalance" in client("admin", "info", "site")
+        info = client("admin", "info", "site")
+        assert "Warning: the heal job is paused" in info and "Notice: the rebalance job is paused" in info

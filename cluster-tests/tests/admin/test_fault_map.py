@@ -7,6 +7,7 @@ import pytest
 
 from harness import MIB, Server, wait_until
 from harness.admin_api import admin_request
+from harness.advisor import wait_for_findings
 from harness.cluster.lab import Lab
 
 
@@ -23,7 +24,8 @@ def test_map_simulates_drive_failures_and_locates_an_object(server):
     drives = [drive["id"] for drive in fault_map(server)["sets"][0]["drives"]]
     statuses = [fault_map(server, drive=drives[:count])["status"] for count in range(5)]
     assert statuses == ["healthy", "degraded", "readOnly", "unavailable", "unavailable"]
-    assert fault_map(server)["summary"] == "Can lose 1 more drive."
+    assert fault_map(server)["summary"] == "No protection against the failure of the disk that 4 drives share."
+    assert fault_map(server)["tolerance"]["write"] == {"drives": 1, "nodes": 0}
     for parameter in "node", "drive", "bucket":
         fault_map(server, code=400, **{parameter: "typo"})
     bucket = server.bucket()
@@ -41,7 +43,10 @@ def test_map_predicts_real_node_failures_and_responds_without_quorum():
         lab.start()
         survivor, *others = lab.nodes
         survivor.timeout_seconds = 60
-        wait_until("all nodes vote", lambda: fault_map(survivor)["summary"] == "Can lose 1 more drive or 1 node.", 120)
+        spare = {"read": 2, "write": 1, "clusterState": 1}
+        nominal = {kind: {"drives": count, "nodes": count} for kind, count in spare.items()}
+        wait_until("all nodes vote", lambda: fault_map(survivor)["tolerance"] == nominal, 120)
+        wait_for_findings(survivor, "shared-disk-exceeds-parity")
         bucket = survivor.bucket()
         survivor.s3.put_object(Bucket=bucket, Key="k", Body=b"data")
         wait_until("all nodes report samples", lambda: 4 in history(survivor)["series"]["onlineDrives"], 120)
@@ -62,6 +67,7 @@ def test_map_predicts_real_node_failures_and_responds_without_quorum():
 
         wait_until("the lost quorum is reported", lambda: not admin_request(survivor, "GET", "whoami")["hasQuorum"], 60)
         assert history(survivor)["unreachable"] == sorted(addresses)
+        wait_for_findings(survivor, "node-offline", "no-raft-quorum", "reads-unavailable", "writes-unavailable")
 
         def responds_quickly():
             started = time.monotonic()

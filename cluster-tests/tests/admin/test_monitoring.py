@@ -11,6 +11,7 @@ import zipfile
 from botocore.exceptions import ClientError
 
 from harness import KIB, MIB, PASSWORD, SECRET, USER, Server, assert_equal, assert_error, wait_until
+from harness.advisor import wait_for_findings
 from harness.cli import client
 from harness.iam import admin, assert_admin_error, new_user
 from harness.monitoring import StreamingCommand, queued_records, start_webhook
@@ -291,6 +292,7 @@ def test_audit_records_are_queued_while_the_webhook_is_down():
             s3.put_object(Bucket=bucket, Key=str(number), Body=b"")
         lost = server.sample("node", "minio_audit_failed_messages{")
         assert_equal(0 < lost < 100, True, f"some but not all records are dropped ({lost} of 100)")
+        wait_for_findings(server, "log-target-offline", "records-dropped")
     webhook.shutdown()
 
 

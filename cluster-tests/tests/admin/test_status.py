@@ -8,6 +8,7 @@ import pytest
 
 from harness import BINARY, MIB, PASSWORD, USER, Server, assert_error, free_port, wait_until
 from harness.admin_api import admin_request
+from harness.advisor import wait_for_findings
 from harness.cli import client
 from harness.cluster.lab import Lab
 from harness.cluster.state import run_state_command
@@ -62,6 +63,7 @@ def test_cluster_probe_fails_while_frozen():
         mc = client(server)
         mc("admin", "service", "freeze", "mycluster1")
         wait_for_probe(server, 503, "frozen")
+        wait_for_findings(server, "frozen")
         assert server.raw_request("GET", "/minio/health/cluster/read")[0] == 503
         assert "Writes: unavailable" in mc("admin", "info", "mycluster1")
         mc("admin", "service", "unfreeze", "mycluster1")
@@ -74,6 +76,7 @@ def test_incomplete_heal_names_the_offline_drives():
         drive.rename(server.home / "aside")
         wait_until("the drive is offline", lambda: f"{drive}: offline" in mc("admin", "heal", "mycluster1"), DEADLINE)
         server.client().put_object(Bucket=bucket, Key="key", Body=b"x")
+        wait_for_findings(server, "drive-offline", "heal-pending")
         code, output, _ = mc.run("admin", "heal", f"mycluster1/{bucket}")
         assert code == 1 and re.search(f"offline drives cannot be healed: .*{drive}", output.decode())
 
@@ -83,6 +86,7 @@ def test_cluster_probe_fails_without_the_key_server():
     with Server(drives=1, variables={f"SARSEN_KMS_VAULT_{name}": value for name, value in vault.items()}) as server:
         assert server.signed_request("PUT", f"/{server.bucket()}/key", b"x")[0] == 503
         wait_for_probe(server, 503, "encryption key")
+        wait_for_findings(server, "key-unavailable")
 
 
 @pytest.mark.root
@@ -110,6 +114,7 @@ def test_filling_drives_warn_and_then_fail_the_cluster_probe():
         fill("rest", MIB)
         wait_for_probe(server, 503, "full")
         wait_for_log(server, "drive is full")
+        wait_for_findings(server, "drive-filling", "writes-unavailable")
         assert status_of(server.client().put_object, Bucket=bucket, Key="key", Body=b"x") == 507
         assert f"{server.drives[0]} is full" in mc("admin", "info", "mycluster1")
         assert server.is_ready()
@@ -167,6 +172,7 @@ def test_two_nodes_warn_and_point_to_recovery():
         assert log_contains(first, "two-node cluster tolerates no node failure")
         second.kill()
         wait_for_probe(first, 503, "quorum")
+        wait_for_findings(first, "no-node-tolerance")
         assert "1024 of 1024 slots" in decommission(first, "status")
         with pytest.raises(AssertionError, match="cluster-state recover"):
             decommission(first, "abandon", 0, "--yes")

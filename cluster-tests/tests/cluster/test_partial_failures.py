@@ -13,6 +13,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from harness import KIB, MIB, wait_until
+from harness.advisor import wait_for_findings
 from harness.cli import ALIAS, client
 from harness.cluster import partial_faults as faults
 from harness.cluster.clocks import HOUR
@@ -209,6 +210,7 @@ def test_read_tolerance_counts_the_shards_that_a_full_drive_lacks():
         for number in range(4):
             server.client().put_object(Bucket=bucket, Key=str(number), Body=bytes(2 * MIB))
         assert tolerance() == 1
+        wait_for_findings(server, "objects-degraded")
         server.kill()
         server.start()
         wait_until("the missing shards are found after a restart", lambda: tolerance() == 1, 60)

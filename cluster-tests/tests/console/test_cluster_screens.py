@@ -7,6 +7,7 @@ import pytest
 from playwright.sync_api import expect
 
 from harness import MIB, Server, body, shard_files, wait_until
+from harness.cli import ALIAS, client
 from harness.cluster.lab import Lab
 from harness.gateway import with_console
 from harness.object_browser import choose
@@ -32,7 +33,7 @@ def test_map_predicts_node_failures_and_works_without_a_quorum(cluster, open_con
     console = open_console(first.console_url).sign_in()
     console.click("Cluster", "link")
     summary = console.region("Fault tolerance")
-    expect(summary).to_contain_text("Healthy")
+    expect(summary).to_contain_text("All drives online")
 
     console.click(fourth.address, "checkbox")
     expect(summary).to_contain_text("Simulation: Degraded")
@@ -42,7 +43,7 @@ def test_map_predicts_node_failures_and_works_without_a_quorum(cluster, open_con
     expect(summary).to_contain_text("WritesUnavailable")
     without_two = summary.locator(".stat-value").all_inner_texts()[:3]
     console.click("End simulation")
-    expect(summary).to_contain_text("Healthy")
+    expect(summary).to_contain_text("All drives online")
 
     fourth.kill()
     expect(summary.locator(".stat-value")).to_contain_text(without_one)
@@ -159,3 +160,25 @@ def test_freeze_holds_s3_requests_and_the_console_can_still_unfreeze(open_consol
         console.click("Unfreeze")
         write.result(timeout=60)
         expect(console.region("Cluster health")).to_contain_text("Healthy")
+
+
+@pytest.mark.slow
+def test_first_page_shows_findings_and_marks_public_buckets(open_console):
+    with with_console(Server()) as server:
+        bucket, mc = server.bucket(), client(server)
+        console = open_console(server.console_url).sign_in()
+        health = console.region("Cluster health")
+        expect(health).to_contain_text("HealthyNo protection against the failure of the disk")
+        console.audit("home-healthy")
+
+        mc("anonymous", "set", "public", f"{ALIAS}/{bucket}")
+        console.page.reload()
+        expect(health).to_contain_text("Needs attention")
+        console.expect_text(f"{bucket}: anonymous users can write")
+        console.expect_text("Public write")
+        console.region("Findings").locator("summary").click()
+        console.expect_text("plain HTTP")
+        console.audit("home-findings")
+        console.goto(f"/objects?bucket={bucket}")
+        expect(console.page.locator(".path-bar")).to_contain_text("Public write")
+        console.audit("objects-public")

@@ -55,5 +55,6 @@ def test_upload_survives_a_node_failure_behind_a_load_balancer(open_console, tmp
             assert console.field("Link").input_value().startswith(f"{url}s/")
             console.submit("Done")
             console.click("Buckets", "link")
-            console.expect_text("Degraded")
+            console.expect_text("Needs attention")
+            console.expect_text("is offline")
             console.audit("home-degraded")

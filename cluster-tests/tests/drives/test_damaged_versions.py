@@ -6,6 +6,7 @@ import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
 from harness import Server, wait_until
+from harness.advisor import wait_for_findings
 from harness.cli import ALIAS, client
 from harness.healing import HEAL_SECONDS, PUBLIC_METRICS, wait_healed, wipe_drive
 
@@ -44,6 +45,7 @@ def wait_for_damage(server, bucket, state):
         lambda: (server.metric("sarsen_drives_rebuilding"), server.metric(f"sarsen_versions_{state}")) == (0, 1),
         HEAL_SECONDS,
     )
+    wait_for_findings(server, "objects-lost")
     code, output, _ = mc.run("admin", "heal", "-r", ALIAS)
     assert code != 0
     assert f"{bucket}/{KEY}: a version is {state}" in output.decode()

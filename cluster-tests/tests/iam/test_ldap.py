@@ -12,6 +12,7 @@ from minio import Minio
 from minio.credentials import LdapIdentityProvider
 
 from harness import Server, assert_equal, assert_error, wait_until
+from harness.advisor import wait_for_findings
 from harness.cli import client
 from harness.iam import admin, assert_admin_error, new_policy, new_service_account, new_user, policy, statement
 from harness.ldap import ANN, BASE, BOB, STAFF, LdapServer, ldap_login, person
@@ -253,6 +254,7 @@ def test_ldap_login_fails_closed_without_a_trusted_connection():
             "admin info reports LDAP as offline",
         )
         assert_equal(ldap_login(server, "ann"), "ServiceUnavailable", "login while offline")
+        wait_for_findings(server, "ldap-offline")
         assert_equal(ldap_login(server, name), "ServiceUnavailable", "another login while offline")
         # Existing sessions and built-in users do not depend on the LDAP server.
         assert_equal(

@@ -7,6 +7,7 @@ import time
 import pytest
 
 from harness import KIB, PASSWORD, SECRET, Server, assert_error, body, free_port, wait_until
+from harness.advisor import wait_for_findings
 from harness.cluster.event_faults import EventFaults, WebhookConsumer
 from harness.encryption import connect, new_tls_server, sse_c_params
 from harness.events import Receiver
@@ -188,6 +189,7 @@ def test_outage_with_overflow_and_restart_blocks_no_write_and_loses_no_version(s
         return MetricsPage(source, "v2/metrics/node").total(f"sarsen_bucket_replication_{name}", bucket=bucket)
 
     wait_until("the outage is reported", lambda: metric("lag_seconds") > 0 and not metric("target_online"))
+    wait_for_findings(source, "replication-offline")
     assert (metric("backlog_count"), metric("overflow_total") >= 10) == (QUEUE_LIMIT, True)
     source.kill()
     source.start()

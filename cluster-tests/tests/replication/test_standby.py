@@ -10,6 +10,7 @@ import pytest
 from botocore.exceptions import ClientError
 
 from harness import PASSWORD, SECRET, Server, assert_equal, assert_error, wait_until
+from harness.advisor import wait_for_findings
 from harness.cluster.lab import Lab
 from harness.encryption import connect, new_tls_server, sse_c_params
 from harness.floods import admission
@@ -130,6 +131,7 @@ def test_completeness_waits_for_queued_and_overflowed_changes(pair):
         proxy.recover()
         code, output, _ = sites.run("standby", "status", "--wait", "b")
         assert code == 1 and b"may have versions that the primary lacks" in output, output
+        wait_for_findings(primary, "standby-behind", "replication-incomplete")
         assert_same(inventory(standby), inventory(primary))
         sites("standby", "retry", "a")
         sites.wait_complete("b")

@@ -14,6 +14,7 @@ from minio import Minio
 
 from harness import PASSWORD, SECRET, USER, Server, assert_error, free_port, sign, wait_until
 from harness.admin_api import admin_request, build_zip
+from harness.advisor import wait_for_findings
 from harness.cli import ALIAS, client
 from harness.events import (
     CHANGES,
@@ -377,6 +378,7 @@ def test_full_backlog_rejects_writes_or_counts_dropped_events(server, mc, new_ta
     s3.delete_object(Bucket=bucket, Key="in/0")
     assert list_keys(s3, bucket) == ["in/1", "in/2", "other"]
     assert f"{target.arn} has a full backlog" in mc("admin", "info", ALIAS)
+    wait_for_findings(server, "backlog-rejects-writes")
     assert re.search(rf"{target.arn} +\w+ +4 \(full\)", mc("admin", "event", "status", ALIAS))
 
     configure(mc, target, "queue_overflow=drop")

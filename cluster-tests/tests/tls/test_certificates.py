@@ -15,6 +15,7 @@ from minio import Minio
 from minio.credentials import CertificateIdentityProvider
 
 from harness import BINARY, CLOCK_ENV, KIB, PASSWORD, USER, assert_equal, body, sha256, wait_until
+from harness.advisor import wait_for_findings
 from harness.certificates import openssl
 from harness.cli import Client
 from harness.tls import EXPIRY, TlsServer, expiry, verified_certificate
@@ -135,6 +136,8 @@ def test_certs_are_renewed_under_load_and_no_request_fails():
         assert_equal(round((server.expiry() - time.time()) / 86400), 49, "days until the certificate expires")
         assert_equal(server.sample("node", EXPIRY), server.expiry(), "certificate expiry metric")
         assert_equal(server.reports_expiry_of(server), True, "admin info reports the certificate expiry")
+        server.renew(3)
+        wait_for_findings(server, "certificate-expiring")
 
 
 def test_peer_certificate_expiry_is_reported_through_gossip():

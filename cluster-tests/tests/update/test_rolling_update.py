@@ -14,6 +14,7 @@ import pytest
 
 from harness import BINARY, MIB, NO_RETRIES, assert_error, wait_until
 from harness.admin_api import admin_request
+from harness.advisor import wait_for_findings
 from harness.cli import ALIAS
 from harness.cluster.load import Load
 from harness.iam import admin, new_user
@@ -81,6 +82,7 @@ def run_round(lab, releases, seed):
         assert "Raft command applied" not in logs()
 
         level = lab.status()["formatLevel"]
+        wait_for_findings(lab.nodes[0], "update-unfinalized")
         assert json.loads(lab.control("finalize", "--json"))["formatLevel"] == level + 1
         wait_until("all nodes apply the new command", lambda: logs().count("Raft command applied") == count, 60)
         s3.put_object(**new_record)
@@ -162,6 +164,7 @@ def test_pause_resume_and_cancel_stop_between_nodes(releases):
         assert lab.wait_for_end()["state"] == "cancelled"
         assert lab.versions().count(releases.new) == 2
         lab.control("finalize", error="different versions")
+        wait_for_findings(lab.nodes[0], "mixed-versions")
 
         lab.update(releases.next, "--no-wait")
         lab.wait_for_phase("restarting")

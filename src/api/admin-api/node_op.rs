@@ -113,6 +113,8 @@ pub enum NodeOp {
     },
     /// Returns the progress of that rotation.
     NodeCaStatus,
+    /// Returns the findings of the advisor.
+    Advisor,
     /// Returns the fault-tolerance map.
     FaultMap(FaultMapRequest),
     /// Returns recent metrics.
@@ -196,6 +198,7 @@ impl NodeOp {
                 revoke_sessions: query.value("revokeSessions") == Some("true"),
             },
             ("GET", "node-ca/status") => Self::NodeCaStatus,
+            ("GET", "advisor") => Self::Advisor,
             ("GET", "fault-tolerance") => Self::FaultMap(FaultMapRequest::parse(query)?),
             ("GET", "metrics-history") => Self::MetricsHistory(HistoryRequest::parse(query)?),
             ("GET", "jobs") => Self::ListJobs,
@@ -233,7 +236,7 @@ impl NodeOp {
                 &[Action::Rebalance]
             }
             Self::EventBacklog(_) | Self::RotateNodeCa { .. } => &[Action::ConfigUpdate],
-            Self::NodeCaStatus | Self::FaultMap(_) => &[Action::ServerInfo],
+            Self::Advisor | Self::NodeCaStatus | Self::FaultMap(_) => &[Action::ServerInfo],
             Self::MetricsHistory(_) => &[Action::ServerInfo, Action::Prometheus],
             Self::ListJobs => &[Action::Heal],
             Self::ControlJobs => &[Action::ConfigUpdate],

@@ -9,6 +9,7 @@ mod buckets;
 mod cors;
 mod cp;
 mod diff;
+mod doctor;
 mod encrypt;
 mod event;
 mod find;
@@ -221,6 +222,8 @@ pub(crate) enum Command {
     /// Manage bucket quotas.
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
+    /// List what needs attention, with remedies. Fails unless the deployment is healthy.
+    Doctor(doctor::DoctorArgs),
     /// Wait until a server accepts reads and writes.
     Ready(health::ReadyArgs),
     /// Measure a server's response time.
@@ -318,6 +321,7 @@ impl Command {
             Self::Replicate(subcommand) => subcommand.run(&session).await,
             Self::Standby(subcommand) => subcommand.run(&session).await,
             Self::Quota(subcommand) => subcommand.run(&session).await,
+            Self::Doctor(doctor) => doctor.run(&session).await,
             Self::Ready(ready) => ready.run(&session).await,
             Self::Ping(ping) => ping.run(&session).await,
             Self::Update(update) => update.run(&session).await,

@@ -61,7 +61,9 @@ impl SiteInfo {
     pub(crate) fn room(&self) -> u64 {
         let spare = |drive: &Value| {
             let reserve = drive["totalspace"].as_u64()? / FREE_SPACE_DIVISOR;
-            Some(drive["availspace"].as_u64()?.saturating_sub(reserve))
+            let spare = drive["availspace"].as_u64()?.saturating_sub(reserve);
+            // Sarsen divides the space of a file system among its drives.
+            Some(spare.saturating_mul(drive["shared_by"].as_u64().unwrap_or(1)))
         };
         // All drives may share one file system, and parity can double the size.
         self.drives().filter_map(spare).min().unwrap_or(0) / 2

@@ -92,6 +92,11 @@ impl<T: Clone> IndexedMap<T> {
         self.records.get(name).map(|record| &**record)
     }
 
+    /// Returns a token that stays equal to later ones until the record with this name changes.
+    pub fn change_token(&self, name: &str) -> Option<crate::ChangeToken<T>> {
+        self.records.get(name).map(Shared::change_token)
+    }
+
     /// Returns the record with this name, and the stored name.
     pub fn get_key_value(&self, name: &str) -> Option<(&String, &T)> {
         let (name, record) = self.records.get_full(name)?;

@@ -29,5 +29,5 @@ mod validator;
 
 pub use error::Error;
 pub use gossip::{Member, Membership};
-pub use node_status::{NodeDriveStatus, NodeHealStatus, NodeStatus};
+pub use node_status::{DriveBacking, NodeDriveStatus, NodeHealStatus, NodeStatus};
 pub use transport::GossipOutbox;

@@ -98,6 +98,20 @@ pub struct NodeDriveStatus {
     pub used: bool,
     /// How many entries its index has.
     pub entries: u64,
+    /// Where it is stored. `None` if it is offline.
+    pub backing: Option<DriveBacking>,
+}
+
+/// The file system and disks that hold a drive.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DriveBacking {
+    /// Identifies the kernel within which the other fields are unique.
+    pub host: String,
+    /// The device number of the file system.
+    pub device: u64,
+    /// The names of the disks.
+    pub disks: Vec<String>,
 }
 
 impl NodeStatus {

@@ -82,29 +82,6 @@ impl TargetStatus {
         self.denied += other.denied;
         self.sending += other.sending;
     }
-
-    /// Describes a backlog or a loss of events that needs an administrator's attention.
-    pub fn warning(&self) -> Option<String> {
-        let arn = &self.arn;
-        let state = &self.state;
-        let problem = match (self.is_full, self.overflow.as_str()) {
-            (true, "drop") => "has a full backlog, and new events are dropped".to_owned(),
-            (true, _) => "has a full backlog, and writes that it subscribes to fail".to_owned(),
-            _ if self.backlog > 0 && state != Self::ONLINE => {
-                format!("is {state} and has undelivered events")
-            }
-            _ if self.dead_letters > 0 => "has dead letters".to_owned(),
-            _ if self.dropped > 0 => "has missed events".to_owned(),
-            _ => return None,
-        };
-        let dropped = match self.dropped {
-            0 => String::new(),
-            count => format!(" ({count} dropped since the last restart)"),
-        };
-        Some(format!(
-            "notification target {arn} {problem}{dropped}; see `admin event status`"
-        ))
-    }
 }
 
 /// The response of `events/purge`.

@@ -14,8 +14,8 @@ pub struct FaultMap {
     pub status: String,
     /// How many more failures the deployment tolerates.
     pub tolerance: FaultTolerance,
-    /// Current conditions that need an operator's attention.
-    pub warnings: Vec<String>,
+    /// The most drives of one erasure set that are on the same disk, and so fail together.
+    pub drives_per_disk: usize,
     /// How long the responding node may have been missing cluster state changes.
     pub state_age_secs: u64,
     /// The size of the online drives, excluding `STANDARD` parity.
@@ -80,9 +80,9 @@ pub struct MapDrive {
     pub state: String,
     /// Whether the request assumes the failure of the drive or its node.
     pub assumed_failed: bool,
-    /// The size of its file system, or 0 if unknown.
+    /// Its part of the size of its file system, or 0 if unknown.
     pub total_bytes: u64,
-    /// The free space of its file system.
+    /// Its part of the free space.
     pub free_bytes: u64,
     /// Whether it has a record of the requested key. `None` if it is offline or in another set.
     pub holds_object: Option<bool>,

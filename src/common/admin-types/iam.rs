@@ -271,9 +271,22 @@ pub struct BucketDetails {
     pub versioning: bool,
     /// Whether versioning is suspended.
     pub versioning_suspended: bool,
+    /// What the bucket policy allows anonymous users, if anything. Not in MinIO.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub public: Option<PublicAccess>,
     /// The quota, if one is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<BucketQuota>,
+}
+
+/// What a public bucket policy allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PublicAccess {
+    /// Only reading or listing.
+    Read,
+    /// Uploads, deletions or other changes.
+    Write,
 }
 
 #[cfg(test)]

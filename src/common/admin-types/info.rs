@@ -5,13 +5,12 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::advisor::Report;
+
 /// Response of `GET info`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct ServerInfo {
-    /// The names of the background jobs that are paused. An extension.
-    #[serde(rename = "pausedJobs", default, skip_serializing_if = "Vec::is_empty")]
-    pub paused_jobs: Vec<String>,
     /// Always `online`.
     pub mode: String,
     /// The deployment's ID.
@@ -45,9 +44,12 @@ pub struct ServerInfo {
     /// How many more failures are tolerated. Not in MinIO.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault_tolerance: Option<FaultTolerance>,
+    /// The most drives of one erasure set that are on the same disk. Not in MinIO.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drives_per_disk: Option<usize>,
     /// Conditions that need attention. Not in MinIO.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub warnings: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub advisor: Option<Report>,
     /// A newer version at the configured release URL. Not in MinIO.
     #[serde(rename = "availableVersion", skip_serializing_if = "Option::is_none")]
     pub available_version: Option<String>,
@@ -191,7 +193,10 @@ pub struct DriveInfo {
     pub set_index: usize,
     /// Its index in the erasure set.
     pub disk_index: usize,
-    /// The size of the file system.
+    /// The number of drives on its file system, if there are several. Not in MinIO.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shared_by: Option<u64>,
+    /// The size of the file system. This and the other sizes are divided by `shared_by`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub totalspace: Option<u64>,
     /// The used space. In the heal status of a healing drive, the estimated bytes rebuilt.
@@ -258,6 +263,19 @@ pub struct Tolerance {
     pub drives: usize,
     /// Node failures, with no other drive failure.
     pub nodes: usize,
+}
+
+impl Tolerance {
+    /// Returns the clause that follows this tolerance if one disk holds several drives of a set.
+    pub fn shared_disk_caveat(self, drives_per_disk: usize) -> String {
+        if drives_per_disk < 2 || self.drives == 0 {
+            String::new()
+        } else if drives_per_disk > self.drives {
+            format!(", but not the disk that {drives_per_disk} drives share")
+        } else {
+            format!(", and one disk counts as {drives_per_disk} drives")
+        }
+    }
 }
 
 impl fmt::Display for Tolerance {

@@ -235,6 +235,9 @@ pub struct JobStatus {
     pub rate: f64,
     /// The estimated time until the pass ends.
     pub eta_seconds: Option<u64>,
+    /// For how long it has had work without visiting an item.
+    #[serde(default)]
+    pub stalled_seconds: u64,
     /// The latest error since the process started.
     pub last_error: Option<JobFailure>,
 }

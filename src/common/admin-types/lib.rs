@@ -24,6 +24,7 @@
 
 pub mod access;
 pub mod access_keys;
+pub mod advisor;
 pub mod batch;
 pub mod buckets;
 pub mod config;

@@ -388,11 +388,20 @@ impl Policy {
     pub fn is_public(&self) -> bool {
         self.is_public
     }
+
+    /// Returns whether the public access includes an action that changes the bucket or its objects.
+    pub fn is_publicly_writable(&self) -> bool {
+        let writes = |statement: &&Statement| {
+            let mut actions = statement.actions.iter();
+            actions.any(|action| action.is_s3() && !action.only_reads_bucket())
+        };
+        grants_public_access(self.statements.iter().filter(writes))
+    }
 }
 
 /// Returns whether the statements, taken together, admit unspecified callers from much of the
 /// internet.
-fn grants_public_access(statements: &[Statement]) -> bool {
+fn grants_public_access<'a>(statements: impl IntoIterator<Item = &'a Statement>) -> bool {
     let restricts_caller = |condition: &Condition| {
         condition.is_never_true()
             || condition.is_allowlist()

@@ -3,6 +3,7 @@
 //! `admin-api` routes and authorizes each request. Every handler takes its [`AdminContext`], which
 //! holds the `Permit` and cannot be created in this crate.
 
+mod advisor;
 mod damage;
 mod diagnostics;
 mod events;
@@ -17,6 +18,7 @@ mod metrics;
 mod node_ca;
 mod pools;
 mod providers;
+mod public_buckets;
 mod service;
 mod status;
 
@@ -62,6 +64,7 @@ pub struct ClusterAdmin {
     started: Instant,
     /// Allows one speed test at a time, since concurrent ones would distort each other.
     speed_test_lock: Arc<Mutex<()>>,
+    public_buckets: Arc<Mutex<public_buckets::PublicBucketCache>>,
 }
 
 impl ClusterAdmin {
@@ -82,6 +85,7 @@ impl ClusterAdmin {
             config: config.clone(),
             started: Instant::now(),
             speed_test_lock: Arc::default(),
+            public_buckets: Arc::default(),
         }
     }
 
@@ -235,6 +239,7 @@ async fn dispatch(
 ) -> Result<AdminResponse, S3Error> {
     match op {
         NodeOp::AccountInfo => info::account_info(admin, ctx).await,
+        NodeOp::Advisor => advisor::handle(admin, ctx).await,
         NodeOp::ServerInfo => info::info(admin, ctx).await,
         NodeOp::StorageInfo => info::storage_info(admin, ctx),
         NodeOp::DataUsage => info::data_usage(admin, ctx).await,

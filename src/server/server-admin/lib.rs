@@ -8,6 +8,7 @@
 //!   audited before its response is sent.
 
 pub mod admin_backend;
+mod advisor;
 pub mod backup;
 mod node_admin;
 pub mod operator;

@@ -87,6 +87,7 @@ async fn execute(
         Request::GetMetricsHistory(pb::MetricsHistoryRequest { since_s, step_s }) => {
             Response::GetMetricsHistory(to_document(&node.samples.downsample(since_s, step_s))?)
         }
+        Request::GetFacts(_) => Response::GetFacts(to_document(&node.facts().await)?),
         Request::ListJobs(_) => Response::ListJobs(to_document(&node.job_report())?),
         Request::GetActivity(request) => {
             Response::GetActivity(to_document(&activity(node, request))?)

@@ -21,6 +21,7 @@ pub(crate) mod fixture;
 pub(crate) mod offline_drive;
 pub(crate) mod pool_capacity;
 pub mod reattach;
+pub mod sharing;
 pub mod state_init;
 pub mod status;
 pub(crate) mod store_setup;

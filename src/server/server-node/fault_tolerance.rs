@@ -140,7 +140,7 @@ fn voters(node: &LocalNode) -> BTreeSet<u64> {
 }
 
 /// Returns the largest number of missing shards that any leaseholder reports for each set.
-fn missing_shards(node: &LocalNode) -> BTreeMap<(u16, u16), usize> {
+pub fn missing_shards(node: &LocalNode) -> BTreeMap<(u16, u16), usize> {
     let peers = node
         .admin_client
         .iter()
@@ -162,26 +162,12 @@ fn reduced_parity(node: &LocalNode, set: &SetStatus) -> Option<usize> {
     (lowest < set.geometry.parity()).then_some(lowest)
 }
 
-/// Returns warnings about objects that tolerate fewer failures than their drives suggest.
-pub fn redundancy_warnings(node: &LocalNode) -> impl Iterator<Item = String> {
-    let mut warnings = BTreeSet::new();
-    for ((pool, set), missing) in missing_shards(node) {
-        warnings.insert(format!(
-            "pool {pool}, set {set}: some objects lack {missing} of their shards on online \
-             drives; heal writes them if the drives have space"
-        ));
-    }
-    for set in set_statuses(node, |_| true, DriveHandle::status) {
-        if let Some(parity) = reduced_parity(node, &set) {
-            warnings.insert(format!(
-                "pool {}: some objects are stored with EC:{parity}, which limits the tolerance of \
-                 reads; new STANDARD objects get EC:{}",
-                set.pool,
-                set.geometry.parity()
-            ));
-        }
-    }
-    warnings.into_iter()
+/// Returns the lowest stored parity of each pool in which it is below the current setting.
+pub fn reduced_parities(node: &LocalNode) -> BTreeMap<u16, usize> {
+    set_statuses(node, |_| true, DriveHandle::status)
+        .iter()
+        .filter_map(|set| Some((set.pool, reduced_parity(node, set)?)))
+        .collect()
 }
 
 /// Returns the sets with the state of the objects that they store.

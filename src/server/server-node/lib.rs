@@ -22,6 +22,7 @@ pub mod local_node;
 pub mod maintenance_context;
 pub mod metrics_sampler;
 pub mod node_admin_client;
+pub mod node_facts;
 mod node_faults;
 pub mod rate_limits;
 pub mod rebalance;

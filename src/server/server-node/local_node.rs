@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_types::advisor::Check;
 use admin_types::events::TargetStatus;
 use auth::Session;
 use cluster_state::{ClusterState, Credential, Lease};
@@ -41,6 +42,7 @@ use crate::cluster::ServingStatus;
 use crate::cluster::node_ca::CaManager;
 use crate::drives::discovery::{SetLayout, Topology};
 use crate::drives::drive_handle::{DriveHandle, is_online};
+use crate::drives::sharing::{SpaceShare, space_shares};
 use crate::drives::status::drive_report;
 use crate::fault_tolerance::has_raft_drives;
 use crate::heal_jobs::HealJobs;
@@ -105,6 +107,8 @@ pub struct LocalNode {
     pub profiler: Profiler,
     /// The metrics of the last day.
     pub samples: SampleBuffer,
+    /// Whether each check had a finding in the advisor's last periodic run.
+    pub advisor_results: Mutex<Vec<(Check, bool)>>,
     /// The heal jobs started through this node.
     pub heal_jobs: HealJobs,
     /// The sources of logs, traces and audit records.
@@ -278,18 +282,14 @@ impl LocalNode {
         scan_progress(&self.topology, &self.store, &self.maintenance, admin_client)
     }
 
-    /// Returns the metrics of either the local or the remote drives. `peers` supplies remote
-    /// capacities.
-    pub(crate) fn drive_metrics(&self, is_local: bool, peers: &[Member]) -> Vec<DriveSnapshot> {
-        let reported = peers.iter().flat_map(|peer| &peer.status.drives);
-        let reported: BTreeMap<_, _> = reported
-            .map(|drive| {
-                (
-                    (drive.pool, drive.set, drive.index),
-                    (drive.total, drive.free),
-                )
-            })
-            .collect();
+    /// Returns the drive reports of all live nodes.
+    pub fn drive_reports(&self) -> Vec<NodeDriveStatus> {
+        all_drives(&self.topology, self.admin_client.as_ref())
+    }
+
+    /// Returns the metrics of either the local or the remote drives.
+    pub(crate) fn drive_metrics(&self, is_local: bool) -> Vec<DriveSnapshot> {
+        let shares = space_shares(&self.drive_reports());
         let handle = |(handle, geometry): (&Arc<DriveHandle>, Geometry)| {
             let stats = handle
                 .local()
@@ -297,8 +297,8 @@ impl LocalNode {
                 .unwrap_or_default();
             let pos = handle.identity();
             let online = is_online(handle);
-            let reported = reported.get(&(pos.pool, pos.set, pos.drive_index)).copied();
-            let (total, free) = reported.unwrap_or((stats.disk_total, stats.disk_free));
+            let share = shares.get(&(pos.pool, pos.set, pos.drive_index));
+            let SpaceShare { total, free, .. } = share.copied().unwrap_or_default();
             // The capacity of an offline drive is unknown.
             let space = |space| if online { space } else { 0 };
             DriveSnapshot {
@@ -517,8 +517,8 @@ impl MonitoredNode for LocalNode {
         MetricsSnapshot {
             server: self.sources.node_info.node.clone(),
             health: self.health(),
-            drives: self.drive_metrics(true, &[]),
-            remote_drives: self.drive_metrics(false, &peers),
+            drives: self.drive_metrics(true),
+            remote_drives: self.drive_metrics(false),
             nodes: (1 + peers.len(), nodes.len()),
             peers: self.admin_client.as_ref().map(|client| PeerSnapshot {
                 traffic: client.traffic(),
@@ -547,6 +547,7 @@ impl MonitoredNode for LocalNode {
             node_ca: self.node_ca.version(),
             state_degraded: self.cluster_state.lacks_drives() || self.cluster_state.is_read_only(),
             self_check: self.self_check(),
+            advisor: self.advisor_results.lock().clone(),
             dropped_log_lines: self.sources.log_buffer.writer.dropped_lines(),
             gossip_rejected: members.map_or(0, Membership::rejected_messages),
             snapshots: self.cluster_state.snapshot_stats(),

@@ -26,7 +26,7 @@ pub fn spawn(node: &Arc<LocalNode>, metrics: &Arc<Metrics>) {
             let peers = node.admin_client.as_ref().map(NodeAdminClient::traffic);
             MetricsReading::take(
                 &metrics,
-                &node.drive_metrics(true, &[]),
+                &node.drive_metrics(true),
                 peers.unwrap_or_default(),
             )
         };

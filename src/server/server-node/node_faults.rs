@@ -1,4 +1,4 @@
-//! Collects the faults of this node and of its peers, for the log and for `admin info`.
+//! Collects the faults of this node and of its peers, for the log and for the advisor.
 
 use membership::Membership;
 use server_telemetry::self_check::SelfCheck;
@@ -9,7 +9,8 @@ use crate::node_admin_client::NodeAdminClient;
 const ONE_WAY: &str = "it is running, but does not respond at its address; check its firewall, \
                        and stop any machine that it has replaced";
 const NO_LINK: &str = "it is online, but has no working link with the reporting node";
-const SLOW: &str = "it responds more slowly than other nodes; check its CPU load and network";
+pub(crate) const SLOW: &str =
+    "it responds more slowly than other nodes; check its CPU load and network";
 
 impl LocalNode {
     /// Returns the state of this node's clock, links, Raft instance and log.
@@ -57,33 +58,5 @@ impl LocalNode {
             .into_iter()
             .filter_map(fault_of)
             .collect()
-    }
-
-    /// Returns a warning for each fault that a node reports, or that this node sees in a peer.
-    pub fn node_warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        let mut warn =
-            |address: &str, fault: &str| warnings.push(format!("node {address}: {fault}"));
-        for fault in self
-            .self_check()
-            .results()
-            .iter()
-            .flat_map(|(_, fault)| fault)
-        {
-            warn(&self.sources.node_info.node, fault);
-        }
-        for peer in self
-            .admin_client
-            .iter()
-            .flat_map(NodeAdminClient::live_peers)
-        {
-            for fault in &peer.status.faults {
-                warn(&peer.status.address, fault);
-            }
-        }
-        for (address, fault) in self.link_faults() {
-            warn(&address, fault);
-        }
-        warnings
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt::{self, Write};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use admin_api::TraceKind;
 use admin_types::diagnostics::LogEntry;
@@ -25,12 +25,25 @@ use crate::storage_trace::TraceEvent;
 
 /// The number of recent lines retained for new subscribers.
 const CAPACITY: usize = 1000;
+/// The start of the messages that a node repeats while its startup is blocked.
+const WAIT_PREFIX: &str = "waiting ";
+/// The fields of those messages that anonymous clients may see: counts and node addresses.
+const PUBLIC_FIELDS: [&str; 5] = [
+    "responding",
+    "needed",
+    "unreachable",
+    "hosts",
+    "waiting_for",
+];
+/// How long such a message stays current unless it is repeated.
+const WAIT_REASON_TTL: Duration = Duration::from_secs(60);
 
 /// The most recent log lines, and the subscribers to new ones.
 pub struct LogBuffer {
     /// The queue for standard error.
     pub writer: Arc<LogWriter>,
     lines: Mutex<VecDeque<Arc<LogLine>>>,
+    wait_reason: Mutex<Option<(Instant, String)>>,
     broadcaster: Arc<Broadcaster<Arc<LogLine>>>,
 }
 
@@ -49,6 +62,7 @@ impl LogBuffer {
         Arc::new(Self {
             writer: Arc::default(),
             lines: Mutex::default(),
+            wait_reason: Mutex::default(),
             broadcaster: Broadcaster::new(),
         })
     }
@@ -59,6 +73,12 @@ impl LogBuffer {
         let skip = lines.len().saturating_sub(last);
         let last = lines.iter().skip(skip).cloned().collect();
         (last, self.broadcaster.subscribe())
+    }
+
+    /// Returns what startup is waiting for, in a form that anonymous clients may see.
+    pub(crate) fn wait_reason(&self) -> Option<String> {
+        let (logged, reason) = self.wait_reason.lock().clone()?;
+        (logged.elapsed() < WAIT_REASON_TTL).then_some(reason)
     }
 
     fn write(&self, line: LogLine) {
@@ -134,6 +154,10 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LogBufferLayer {
         }
         let mut text = TextVisitor::default();
         event.record(&mut text);
+        if text.message.starts_with(WAIT_PREFIX) {
+            let reason = format!("{}{}", text.message, text.public_fields);
+            *self.0.wait_reason.lock() = Some((Instant::now(), reason));
+        }
         if let Some(id) = context.event_span(event).as_ref().and_then(span_request_id) {
             let _ = write!(text.fields, " request_id={id}");
         }
@@ -151,6 +175,7 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LogBufferLayer {
 struct TextVisitor {
     message: String,
     fields: String,
+    public_fields: String,
 }
 
 impl Visit for TextVisitor {
@@ -162,6 +187,13 @@ impl Visit for TextVisitor {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        if PUBLIC_FIELDS.contains(&field.name()) {
+            let value = format!("{value:?}").replace('"', "");
+            if !value.is_empty() {
+                self.public_fields
+                    .extend(["; ", &field.name().replace('_', " "), ": ", &value]);
+            }
+        }
         // Writing to a `String` cannot fail.
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
@@ -177,6 +209,19 @@ mod tests {
 
     use super::*;
     use crate::broadcast::BroadcastItem;
+
+    #[test]
+    fn wait_reason_has_only_public_fields() {
+        let log_buffer = LogBuffer::new();
+        let subscriber = registry().with(LogBufferLayer(Arc::clone(&log_buffer)));
+        let _logging = tracing::subscriber::set_default(subscriber);
+        tracing::warn!(error = "private", unreachable = "b:1", "waiting for nodes");
+        tracing::warn!("another line");
+        assert_eq!(
+            log_buffer.wait_reason().unwrap(),
+            "waiting for nodes; unreachable: b:1"
+        );
+    }
 
     #[tokio::test]
     async fn new_subscriber_gets_recent_lines_then_live_ones() {

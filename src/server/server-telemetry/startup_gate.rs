@@ -1,12 +1,12 @@
 //! Handles HTTP requests during startup, when the port is already open for peers. Probes report
-//! that the node is starting, and S3 requests wait briefly.
+//! that the node is starting, and other requests wait briefly before they fail with the reason.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
-use http::{HeaderValue, Request, Response, StatusCode};
+use http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{Either, Full};
 use iam::IncomingBody;
 use server_http::listen::{Caller, Service};
@@ -14,11 +14,15 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::health::{HealthView, Phase, Probe, RaftMargin};
+use crate::log_buffer::LogBuffer;
 use crate::router::probe_response;
 
 const NOT_INITIALIZED_BODY: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<Error>\
     <Code>XMinioServerNotInitialized</Code>\
-    <Message>The server is starting. Please try again.</Message></Error>";
+    <Message>The server is starting, and is {reason}. Please try again.</Message></Error>";
+const STARTING_PAGE: &str = include_str!("starting.html");
+/// The reason until the node has logged one.
+const DEFAULT_REASON: &str = "opening its drives and the cluster state";
 
 /// How long a client request waits for startup, which usually finishes sooner.
 const STARTUP_WAIT: Duration = Duration::from_secs(5);
@@ -30,6 +34,7 @@ pub struct StartupGate<S> {
     service: Arc<OnceLock<S>>,
     open: watch::Sender<bool>,
     is_restart: bool,
+    log: Arc<LogBuffer>,
 }
 
 impl<S> Clone for StartupGate<S> {
@@ -38,6 +43,7 @@ impl<S> Clone for StartupGate<S> {
             service: Arc::clone(&self.service),
             open: self.open.clone(),
             is_restart: self.is_restart,
+            log: Arc::clone(&self.log),
         }
     }
 }
@@ -45,11 +51,12 @@ impl<S> Clone for StartupGate<S> {
 impl<S> StartupGate<S> {
     /// Creates a closed gate. After a restart in place, requests wait longer, and so do those to
     /// the admin API, so that clients see no error.
-    pub fn new(is_restart: bool) -> Self {
+    pub fn new(is_restart: bool, log: &Arc<LogBuffer>) -> Self {
         Self {
             service: Arc::default(),
             open: watch::Sender::new(false),
             is_restart,
+            log: Arc::clone(log),
         }
     }
 
@@ -88,14 +95,25 @@ impl<S: Service> Service for StartupGate<S> {
         match service {
             Some(service) => service.call(request, caller).await.map(Either::Right),
             None => {
-                starting_response(request.uri().path(), request.uri().query()).map(Either::Left)
+                let reason = self.log.wait_reason();
+                starting_response(&request, reason.as_deref().unwrap_or(DEFAULT_REASON))
+                    .map(Either::Left)
             }
         }
     }
 }
 
-fn starting_response(path: &str, query: Option<&str>) -> Response<Full<Bytes>> {
-    if let Some(probe) = Probe::parse(path, query) {
+/// Returns whether a browser is loading a page. Some SDKs accept HTML too, but sign their requests.
+fn is_page_load<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
+    request.method() == Method::GET
+        && accept.is_some_and(|types| types.contains("text/html"))
+        && !headers.contains_key(AUTHORIZATION)
+}
+
+fn starting_response<B>(request: &Request<B>, reason: &str) -> Response<Full<Bytes>> {
+    if let Some(probe) = Probe::parse(request.uri().path(), request.uri().query()) {
         return probe_response(
             probe,
             &HealthView {
@@ -108,17 +126,44 @@ fn starting_response(path: &str, query: Option<&str>) -> Response<Full<Bytes>> {
             },
         );
     }
-    let mut response = Response::new(Full::from(NOT_INITIALIZED_BODY));
+    let (template, content_type) = if is_page_load(request) {
+        (STARTING_PAGE, "text/html; charset=utf-8")
+    } else {
+        (NOT_INITIALIZED_BODY, "application/xml")
+    };
+    let body = template.replace("{reason}", &quick_xml::escape::escape(reason));
+    let mut response = Response::new(Full::from(body));
     *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
     let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/xml"));
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
     response
 }
 
 #[cfg(test)]
 mod tests {
+    use http_body_util::BodyExt;
+
     use super::*;
+
+    #[tokio::test]
+    async fn only_browsers_get_a_page_and_the_reason_is_escaped() {
+        let browser = || Request::get("/").header(ACCEPT, "text/html,*/*");
+        for (request, start) in [
+            (browser(), "<!doctype"),
+            (browser().header(AUTHORIZATION, "AWS4"), "<?xml"),
+            (Request::get("/"), "<?xml"),
+        ] {
+            let response = starting_response(&request.body(()).unwrap(), "<b>");
+            let body = response.collect().await.unwrap().to_bytes();
+            let body = String::from_utf8_lossy(&body);
+            assert!(
+                body.starts_with(start) && body.contains("&lt;b&gt;"),
+                "{body}"
+            );
+        }
+    }
 
     #[test]
     fn starting_node_is_live_but_not_ready() {
@@ -130,7 +175,9 @@ mod tests {
         ];
         for (path, status) in table {
             assert_eq!(
-                starting_response(path, None).status().as_u16(),
+                starting_response(&Request::get(path).body(()).unwrap(), "")
+                    .status()
+                    .as_u16(),
                 status,
                 "{path}"
             );

@@ -33,6 +33,8 @@ pub(crate) struct BannerInfo {
     pub(crate) pools: usize,
     /// The failures that the layout tolerates when all drives are healthy.
     pub(crate) tolerance: FaultTolerance,
+    /// The most drives of one set that are on the same disk.
+    pub(crate) drives_per_disk: usize,
     /// Where the cluster secret is stored, and whether it needs a backup.
     pub(crate) secret_location: String,
     /// Whether the S3 and admin APIs reject root.
@@ -133,7 +135,12 @@ fn describe_tolerance(text: &mut String, info: &BannerInfo) {
         ("Admin changes", info.tolerance.cluster_state),
     ] {
         if let Some(tolerance) = tolerance {
-            line(text, name, &format!("{tolerance} may fail{condition}"));
+            let caveat = tolerance.shared_disk_caveat(info.drives_per_disk);
+            line(
+                text,
+                name,
+                &format!("{tolerance} may fail{condition}{caveat}"),
+            );
         }
     }
 }
@@ -204,6 +211,7 @@ mod tests {
             drives: (4, 4),
             sets: 1,
             pools: 1,
+            drives_per_disk: 1,
             tolerance: FaultTolerance {
                 read: drives(2),
                 write: drives(1),

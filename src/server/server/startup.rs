@@ -39,6 +39,7 @@ use server_node::drives::discovery::{
 };
 use server_node::drives::drive_handle::is_online;
 use server_node::drives::reattach::DriveMonitor;
+use server_node::drives::sharing::drives_per_disk;
 use server_node::drives::state_init::{SINGLE_NODE_ID, configured_root};
 use server_node::drives::status::drive_report;
 use server_node::drives::{degraded, reattach};
@@ -182,6 +183,7 @@ impl<S: Service> Ports<S> {
     async fn open(
         config: &Config,
         process: &Process,
+        log: &Arc<LogBuffer>,
         interfaces: &[IpAddr],
     ) -> Result<Self, Error> {
         let certificates = Certificates::load(&config.tls, interfaces)?;
@@ -197,7 +199,7 @@ impl<S: Service> Ports<S> {
         let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
         let handlers = alpn_handlers(acceptor.clone(), &admin_server, certificates.as_deref());
         let metrics = Arc::new(Metrics::new());
-        let startup_gate = StartupGate::new(process.is_restarted());
+        let startup_gate = StartupGate::new(process.is_restarted(), log);
         let server = HttpServer::new(
             startup_gate.clone(),
             tls,
@@ -206,7 +208,7 @@ impl<S: Service> Ports<S> {
             &config.limits,
         );
         let (stop_tx, stop_rx) = watch::channel(false);
-        let console = ConsoleListener::start(config, process, &server, &stop_rx)
+        let console = ConsoleListener::start(config, process, log, &server, &stop_rx)
             .await
             .map_err(Error::Bind)?;
         process.close_unused_sockets();
@@ -241,7 +243,7 @@ async fn run(
     erasure::self_test().map_err(|_| Error::SelfTest)?;
 
     // Start listening now: peers must be able to connect during startup.
-    let mut ports = Ports::open(&config, process, &interfaces).await?;
+    let mut ports = Ports::open(&config, process, &log_buffer, &interfaces).await?;
     let context = StartupContext {
         config: &config,
         control,
@@ -272,9 +274,11 @@ async fn run(
         .open(Arc::clone(&node), Arc::clone(&updater), host);
     server_node::metrics_sampler::spawn(&node, &ports.metrics);
     let backend = ClusterAdmin::new(&config, &node, &updater, started.cluster_handle.as_ref());
+    let backend = Arc::new(backend);
+    background.tasks.spawn(Arc::clone(&backend).run_advisor());
     let api = ApiBuilder {
         node: Arc::clone(&node),
-        backend: Arc::new(backend),
+        backend,
         metrics: Arc::clone(&ports.metrics),
         default_slots: default_request_slots(memory_max()),
     };
@@ -451,6 +455,7 @@ fn build_node(
         }),
         profiler: Profiler::default(),
         samples: Default::default(),
+        advisor_results: Default::default(),
         heal_jobs: HealJobs::new(&started.cluster_state, &started.store, runner),
         jobs: Arc::clone(runner),
         sources: Arc::clone(&started.sources),
@@ -844,6 +849,7 @@ fn announce(
         sets: sets.len(),
         pools: node.topology.pools().len(),
         tolerance: fault_tolerance::nominal(node),
+        drives_per_disk: drives_per_disk(&node.drive_reports()),
         secret_location: node.topology.secret_location.backup_advice(),
         root_disabled: config.trust.root_disabled,
     };

@@ -23,6 +23,7 @@ use server_http::counters::Metrics;
 use server_http::listen::{Caller, HttpServer, Service};
 use server_node::local_node::LocalNode;
 use server_node::reloadable::effective_config;
+use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::startup_gate::StartupGate;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -47,11 +48,12 @@ impl ConsoleListener {
     pub(crate) async fn start(
         config: &Config,
         process: &Process,
+        log: &Arc<LogBuffer>,
         server: &HttpServer<impl Service>,
         stop: &watch::Receiver<bool>,
     ) -> io::Result<Self> {
         let mut console = Self {
-            gate: StartupGate::new(process.is_restarted()),
+            gate: StartupGate::new(process.is_restarted(), log),
             addresses: Vec::new(),
         };
         if let Some(address) = &config.console.address {

@@ -96,7 +96,7 @@ impl Guardrails {
     }
 
     /// Returns whether a public policy of this bucket must grant nothing to anonymous callers.
-    pub(crate) fn restricts_public_policy(self, state: &State, name: &BucketName) -> bool {
+    pub fn restricts_public_policy(self, state: &State, name: &BucketName) -> bool {
         let bucket = state.buckets.get(name.as_str());
         let block = bucket.and_then(|bucket| bucket.public_access_block);
         self.blocks_public_access || block.is_some_and(|block| block.restrict_public_buckets)

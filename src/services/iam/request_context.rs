@@ -111,6 +111,18 @@ impl RequestContext {
         *self.policies.guardrails.read()
     }
 
+    /// Returns the policy of a bucket, unless a public access block restricts it.
+    pub fn unrestricted_policy(
+        &self,
+        state: &State,
+        name: &BucketName,
+    ) -> Option<Arc<auth::Policy>> {
+        if self.guardrails().restricts_public_policy(state, name) {
+            return None;
+        }
+        self.policies.for_bucket(state, name)?.ok()
+    }
+
     /// Returns a simulator for this caller. `context` holds the request's [`base_conditions`].
     pub fn simulate_caller(
         &self,

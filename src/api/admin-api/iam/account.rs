@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use admin_types::buckets::BucketQuota;
-use admin_types::iam::{AccountBucket, AccountInfo, BucketAccess, BucketDetails};
+use admin_types::iam::{AccountBucket, AccountInfo, BucketAccess, BucketDetails, PublicAccess};
 use admin_types::info::ErasureLayout;
 use auth::{Action, Owner, Resource, built_in};
 use cluster_state::{Bucket, Identities, Versioning};
@@ -44,6 +44,9 @@ pub async fn describe_account(
                 bucket,
                 usage.get(&bucket.id()),
                 BucketAccess { read, write },
+                ctx.requester
+                    .unrestricted_policy(&ctx.state, &name)
+                    .and_then(|policy| public_access(&policy)),
             )
         })
     };
@@ -62,11 +65,21 @@ pub async fn describe_account(
     })
 }
 
+/// Returns what a bucket policy allows anonymous users, or `None` if it is not public.
+pub fn public_access(policy: &auth::Policy) -> Option<PublicAccess> {
+    if policy.is_publicly_writable() {
+        Some(PublicAccess::Write)
+    } else {
+        policy.is_public().then_some(PublicAccess::Read)
+    }
+}
+
 fn account_bucket(
     name: &BucketName,
     bucket: &Bucket,
     usage: Option<&BucketUsage>,
     access: BucketAccess,
+    public: Option<PublicAccess>,
 ) -> AccountBucket {
     AccountBucket {
         name: name.as_str().to_owned(),
@@ -75,6 +88,7 @@ fn account_bucket(
         details: BucketDetails {
             versioning: bucket.versioning == Versioning::Enabled,
             versioning_suspended: bucket.versioning == Versioning::Suspended,
+            public,
             quota: BucketQuota::from_limits(bucket.quota, bucket.object_quota),
         },
         size: usage.map(|usage| usage.bytes),

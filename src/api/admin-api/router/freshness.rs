@@ -41,6 +41,7 @@ fn works_without_quorum(parts: &Parts) -> bool {
             "access/actions",
             "access/bucket",
             "accountinfo",
+            "advisor",
             "datausageinfo",
             "events/status",
             "fault-tolerance",

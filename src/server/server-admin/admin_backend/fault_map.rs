@@ -1,6 +1,5 @@
 //! The fault-tolerance map: what still works if the given drives or nodes fail.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use admin_api::response::{AdminResponse, json_response};
@@ -11,8 +10,8 @@ use auth::Action;
 use drive::{Drive, Status};
 use s3_types::S3Error;
 use server_node::drives::drive_handle::DriveHandle;
+use server_node::drives::sharing::{drives_per_disk, space_shares};
 use server_node::fault_tolerance;
-use server_node::local_node::all_drives;
 use types::ObjectKey;
 
 use super::ClusterAdmin;
@@ -43,12 +42,10 @@ pub(super) async fn handle(
             .iter()
             .all(|drive| drive.state == "online" && !drive.assumed_failed);
     }
-    let (status, summary) = summarize(map.tolerance, is_healthy);
+    let (status, summary) = summarize(map.tolerance, map.drives_per_disk, is_healthy);
     json_response(&FaultMap {
         status: status.to_owned(),
         summary,
-        // The summary says which writes fail: without Raft, objects can often still be written.
-        warnings: admin.warnings(""),
         state_age_secs: admin.node.cluster_state.staleness().as_secs(),
         ..map
     })
@@ -64,29 +61,21 @@ impl ClusterAdmin {
         let nodes = self.map_nodes(failures);
         let stops_node = nodes.iter().any(|node| node.online && node.assumed_failed);
         let (tolerance, by_set) = fault_tolerance::simulate(node, &is_failed, stops_node);
-        let space: BTreeMap<_, _> = all_drives(&node.topology, node.admin_client.as_ref())
-            .iter()
-            .map(|drive| {
-                (
-                    (drive.pool, drive.set, drive.index),
-                    (drive.total, drive.free),
-                )
-            })
-            .collect();
+        let reports = node.drive_reports();
+        let space = space_shares(&reports);
         let describe_drive = |handle: &Arc<DriveHandle>| {
             let at = handle.identity();
             let state = state_name(&handle.status());
             let space = space.get(&(at.pool, at.set, at.drive_index)).copied();
-            let (total_bytes, free_bytes) =
-                space.filter(|_| state != "offline").unwrap_or_default();
+            let space = space.filter(|_| state != "offline").unwrap_or_default();
             MapDrive {
                 id: self.drive_name(handle),
                 node: self.address(handle.node()),
                 path: handle.path().display().to_string(),
                 state: state.to_owned(),
                 assumed_failed: is_failed(handle),
-                total_bytes,
-                free_bytes,
+                total_bytes: space.total,
+                free_bytes: space.free,
                 holds_object: None,
             }
         };
@@ -104,6 +93,7 @@ impl ClusterAdmin {
         FaultMap {
             tolerance,
             nodes,
+            drives_per_disk: drives_per_disk(&reports),
             sets: sets.collect(),
             ..FaultMap::default()
         }
@@ -169,7 +159,11 @@ async fn mark_object(
 }
 
 /// Returns the status, and a sentence with the failures that every kind of request tolerates.
-fn summarize(tolerance: FaultTolerance, is_healthy: bool) -> (&'static str, String) {
+fn summarize(
+    tolerance: FaultTolerance,
+    drives_per_disk: usize,
+    is_healthy: bool,
+) -> (&'static str, String) {
     let (status, summary) = match (tolerance.read, tolerance.write, tolerance.cluster_state) {
         (None, None, _) => (
             "unavailable",
@@ -193,17 +187,40 @@ fn summarize(tolerance: FaultTolerance, is_healthy: bool) -> (&'static str, Stri
                 nodes: read.nodes.min(write.nodes).min(raft.nodes),
             };
             let status = if is_healthy { "healthy" } else { "degraded" };
-            return (status, describe_margin(least));
+            return (status, describe_margin(least, drives_per_disk));
         }
     };
     (status, summary.to_owned())
 }
 
-fn describe_margin(Tolerance { drives, nodes }: Tolerance) -> String {
+fn describe_margin(tolerance: Tolerance, drives_per_disk: usize) -> String {
+    let Tolerance { drives, nodes } = tolerance;
+    let caveat = tolerance.shared_disk_caveat(drives_per_disk);
     let [drives_s, nodes_s] = [drives, nodes].map(|count| if count == 1 { "" } else { "s" });
     match (drives, nodes) {
         (0, _) => "The next drive failure can interrupt service.".to_owned(),
-        (_, 0) => format!("Can lose {drives} more drive{drives_s}."),
-        _ => format!("Can lose {drives} more drive{drives_s} or {nodes} node{nodes_s}."),
+        _ if drives_per_disk > drives => format!(
+            "No protection against the failure of the disk that {drives_per_disk} drives share."
+        ),
+        (_, 0) => format!("Can lose {drives} more drive{drives_s}{caveat}."),
+        _ => format!("Can lose {drives} more drive{drives_s} or {nodes} node{nodes_s}{caveat}."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn summary_claims_no_protection_that_a_shared_disk_lacks() {
+        let summary =
+            |drives, nodes, per_disk| describe_margin(Tolerance { drives, nodes }, per_disk);
+        assert_eq!(summary(1, 0, 1), "Can lose 1 more drive.");
+        assert_eq!(summary(1, 1, 1), "Can lose 1 more drive or 1 node.");
+        assert_eq!(
+            summary(2, 0, 2),
+            "Can lose 2 more drives, and one disk counts as 2 drives."
+        );
+        assert!(summary(1, 1, 2).starts_with("No protection"));
     }
 }

@@ -12,52 +12,39 @@ use admin_types::info::{
     NodeInfo, NodeReport, ObjectCounts, ServerInfo, ServiceStatus, Services, SetCapacity, Size,
     StatusById, StorageInfo,
 };
-use admin_types::standby::SiteStatus;
-use cluster_state::{State, weak_password_warning};
+use cluster_state::State;
 use s3_types::{ErrorCode, S3Error};
 use server_node::bucket_usage::UsageSnapshot;
+use server_node::drives::sharing::drives_per_disk;
 use server_node::fault_tolerance;
 use tokio::time::timeout;
 use types::{BucketUsage, NodeId};
 
 use super::ClusterAdmin;
+use super::advisor::report_for_caller;
 use super::status::{Drive, DriveState, Node, Pool};
 
 /// Timeout of the LDAP probe. It is short because server info is needed most when a dependency
 /// hangs.
 const LDAP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The lag from which `admin info` warns, in seconds.
-const LAG_WARNING_SECS: u64 = 900;
-
 /// Returns the server info for `mc admin info`.
 pub(super) async fn info(
     admin: &ClusterAdmin,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let targets = admin.node.event_targets();
-    let (mut info, targets) = tokio::join!(server_info(admin, ctx), targets);
+    let targets_and_facts = async { (admin.node.event_targets().await, admin.facts().await) };
+    let (mut info, (targets, facts)) = tokio::join!(server_info(admin, ctx), targets_and_facts);
     info.fault_tolerance = Some(fault_tolerance::remaining(&admin.node));
-    info.warnings = admin.warnings("writes are unavailable: ");
+    info.drives_per_disk = Some(drives_per_disk(&admin.node.drive_reports()));
+    info.advisor = Some(report_for_caller(facts, &info.services.ldap, ctx));
     add_event_targets(&mut info, targets);
-    info.warnings
-        .extend(standby_warnings(&admin.node.replicator.site_status().await));
     info.available_version = admin.updater.available_version().await;
-    // Only root sees this warning, because it would help other users to guess the secret key.
-    let root = ctx
-        .state
-        .root
-        .as_ref()
-        .filter(|root| root.access_key == ctx.access_key());
-    let warning = root.and_then(|root| weak_password_warning(&root.secret_key));
-    info.warnings.extend(warning);
     json_response(&info)
 }
 
-/// Adds the enabled notification targets, and a warning for each backlog that is stuck.
+/// Adds the enabled notification targets.
 fn add_event_targets(info: &mut ServerInfo, targets: Vec<TargetStatus>) {
-    info.warnings
-        .extend(targets.iter().filter_map(TargetStatus::warning));
     let mut by_kind: BTreeMap<String, StatusById> = BTreeMap::new();
     for target in targets
         .into_iter()
@@ -83,14 +70,6 @@ pub(super) async fn server_info(admin: &ClusterAdmin, ctx: &AdminContext) -> Ser
     let online_disks = drives().filter(|drive| is_online(drive)).count();
     let (standard_parity, reduced_parity) = parity(&pools);
     ServerInfo {
-        paused_jobs: ctx
-            .state
-            .jobs
-            .controls
-            .paused
-            .iter()
-            .map(ToString::to_string)
-            .collect(),
         mode: "online".to_owned(),
         deployment_id: ctx.state.deployment.clone(),
         buckets: count(ctx.state.buckets.len() as u64),
@@ -121,16 +100,23 @@ fn state_label(is_online: bool) -> String {
     if is_online { "online" } else { "offline" }.to_owned()
 }
 
+/// Checks the LDAP server, if one is configured.
+pub(super) async fn probe_ldap(ctx: &AdminContext) -> ServiceStatus {
+    let Some(provider) = &ctx.ldap else {
+        return ServiceStatus::default();
+    };
+    let probed = timeout(LDAP_PROBE_TIMEOUT, provider.probe()).await;
+    ServiceStatus {
+        status: Some(state_label(matches!(probed, Ok(Ok(()))))),
+    }
+}
+
 /// Returns the status of this node's KMS, LDAP server and webhooks.
 async fn services(admin: &ClusterAdmin, ctx: &AdminContext) -> Services {
     let status = |is_up| ServiceStatus {
         status: Some(state_label(is_up)),
     };
-    let mut ldap = ServiceStatus::default();
-    if let Some(provider) = &ctx.ldap {
-        let probed = timeout(LDAP_PROBE_TIMEOUT, provider.probe()).await;
-        ldap = status(matches!(probed, Ok(Ok(()))));
-    }
+    let ldap = probe_ldap(ctx).await;
     let webhooks = admin.node.sources.sinks.audit.webhooks();
     let of_kind = |kind: &str| {
         let webhooks = webhooks.iter().filter(|(name, _)| name.starts_with(kind));
@@ -197,6 +183,7 @@ pub(super) fn drive_info(drive: &Drive) -> DriveInfo {
         pool_index: drive.position.0,
         set_index: drive.position.1,
         disk_index: drive.position.2,
+        shared_by: drive.shared_by,
         totalspace: drive.space.map(|(total, _)| total),
         usedspace: drive.space.map(|(total, free)| total.saturating_sub(free)),
         availspace: drive.space.map(|(_, free)| free),
@@ -325,26 +312,6 @@ fn counted_usage(snapshot: &UsageSnapshot, state: &State) -> CountedUsage {
         }
     }
     counted
-}
-
-/// Returns the warnings about a pair of sites.
-fn standby_warnings(status: &SiteStatus) -> Vec<String> {
-    let mut warnings = Vec::new();
-    if let Some(primary) = &status.primary {
-        warnings.push(format!(
-            "This site is a read-only standby of {}.",
-            primary.url
-        ));
-    }
-    let mut sites = status.primary.iter().chain(&status.standby);
-    if sites.any(|site| {
-        site.lag_seconds(status.now_ms) > LAG_WARNING_SECS
-            || !site.progress.exceptions.is_empty()
-            || !site.progress.error.is_empty()
-    }) {
-        warnings.push("The standby site is not current. Run `sarsen standby status`.".to_owned());
-    }
-    warnings
 }
 
 /// Returns a quota. Its usage is optional, because the cost grows with the number of buckets.

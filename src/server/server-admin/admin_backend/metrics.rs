@@ -262,6 +262,7 @@ mod tests {
             path: "/d".to_owned(),
             id: String::new(),
             state,
+            shared_by: None,
             space: None,
         };
         Node {

@@ -3,16 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drive::{NEARLY_FULL_PERCENT, used_percent};
 use membership::{NodeDriveStatus, NodeStatus};
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::cluster::ServingStatus;
 use server_node::drives::discovery::SetLayout;
 use server_node::drives::drive_handle::DriveHandle;
+use server_node::drives::sharing::{Position, SpaceShare, space_shares};
 use server_node::drives::status::drive_report;
-use server_node::fault_tolerance;
-use server_node::local_node::all_drives;
-use server_telemetry::router::MonitoredNode;
 use types::{Geometry, NodeId};
 
 use super::ClusterAdmin;
@@ -58,7 +55,9 @@ pub(super) struct Drive {
     pub(super) id: String,
     /// The drive's health.
     pub(super) state: DriveState,
-    /// Total and free bytes. `None` if the drive is offline.
+    /// The number of drives on its file system, if there are several.
+    pub(super) shared_by: Option<u64>,
+    /// Its part of the total and free bytes. `None` if the drive is offline.
     pub(super) space: Option<(u64, u64)>,
 }
 
@@ -141,6 +140,7 @@ impl ClusterAdmin {
     pub(super) fn nodes(&self) -> Vec<Node> {
         let topology = &self.node.topology;
         let mut reports = self.live_nodes();
+        let shares = space_shares(&self.node.drive_reports());
         let mut drives: BTreeMap<NodeId, Vec<Drive>> = BTreeMap::new();
         let numbers: BTreeSet<u16> = topology.sets.iter().map(|set| set.id.0).collect();
         for set in &topology.sets {
@@ -151,7 +151,7 @@ impl ClusterAdmin {
             for (index, handle) in set.drives.iter().enumerate() {
                 let reported = reports.get(&handle.node());
                 let reported = reported.map_or(&[][..], |status| &status.drives);
-                let drive = self.drive(set, pool, index, reported);
+                let drive = self.drive(set, pool, index, reported, &shares);
                 drives.entry(handle.node()).or_default().push(drive);
             }
         }
@@ -171,6 +171,7 @@ impl ClusterAdmin {
         pool: usize,
         index: usize,
         reports: &[NodeDriveStatus],
+        shares: &BTreeMap<Position, SpaceShare>,
     ) -> Drive {
         let handle = &set.drives[index];
         let number = u8::try_from(index).unwrap_or(u8::MAX);
@@ -179,6 +180,7 @@ impl ClusterAdmin {
             .iter()
             .find(|report| (report.pool, report.set, report.index) == pos);
         let state = report.map_or("offline", |report| report.state.as_str());
+        let share = shares.get(&pos).filter(|_| state != "offline");
         let view = self.node.cluster_state.view();
         let known = view
             .assignments
@@ -202,42 +204,13 @@ impl ClusterAdmin {
                 "read-only" => DriveState::ReadOnly,
                 _ => DriveState::Offline,
             },
-            space: report
-                .map(|report| (report.total, report.free))
-                .filter(|(total, _)| *total > 0),
+            shared_by: share.map(|share| share.drives).filter(|count| *count > 1),
+            space: share.map(|share| (share.total, share.free)),
         }
     }
 
     /// Returns the latest bucket usage, or `None` if it has not been counted yet.
     pub(super) async fn usage(&self) -> Option<UsageSnapshot> {
         Some(self.node.newest_usage().await).filter(|usage| usage.counted_ms > 0)
-    }
-
-    /// Returns the conditions that need an operator's attention, one line each. `prefix` precedes
-    /// the reason why writes fail.
-    pub(super) fn warnings(&self, prefix: &str) -> Vec<String> {
-        let node = &self.node;
-        let blocker = node.health().write_blocker();
-        let mut warnings = Vec::from_iter(blocker.map(|reason| format!("{prefix}{reason}")));
-        warnings.extend(node.node_warnings());
-        warnings.extend(fault_tolerance::redundancy_warnings(node));
-        warnings.extend(fault_tolerance::layout_warning(node).map(str::to_owned));
-        let drives = all_drives(&node.topology, node.admin_client.as_ref());
-        warnings.extend(drives.iter().filter_map(|drive| self.space_warning(drive)));
-        warnings.extend(self.updater.warnings());
-        warnings
-    }
-
-    /// Returns a warning if the drive is full or nearly full.
-    fn space_warning(&self, drive: &NodeDriveStatus) -> Option<String> {
-        let usage = match used_percent(drive.total, drive.free) {
-            _ if drive.state == "full" => "full".to_owned(),
-            percent @ NEARLY_FULL_PERCENT.. => format!("{percent}% full"),
-            _ => return None,
-        };
-        let mut sets = self.node.topology.sets.iter();
-        let set = sets.find(|set| set.id == (drive.pool, drive.set))?;
-        let handle = set.drives.get(usize::from(drive.index))?;
-        Some(format!("drive {} is {usage}", self.drive_name(handle)))
     }
 }

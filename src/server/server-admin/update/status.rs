@@ -66,33 +66,6 @@ impl Updater {
         }
     }
 
-    /// Returns the conditions that `admin info` reports, one line each.
-    pub fn warnings(&self) -> Vec<String> {
-        let state = self.node.cluster_state.view();
-        let addresses = self.addresses();
-        let drained = state
-            .rollouts
-            .drained
-            .iter()
-            .filter_map(|id| addresses.get(id));
-        let drained = drained.map(|node| {
-            format!("{node} is drained; `sarsen admin node undrain` returns it to service")
-        });
-        let mut warnings: Vec<String> = drained.collect();
-        if let Some(rollout) = state.rollouts.unfinished() {
-            let kind = rollout.goal.name();
-            let status = rollout.status_name();
-            warnings.push(format!(
-                "a rolling {kind} is {status}; see `sarsen admin update status`"
-            ));
-        } else if state.format_level < FormatLevel::NEWEST {
-            warnings.push(
-                "some features of this release need `sarsen admin update finalize`".to_owned(),
-            );
-        }
-        warnings
-    }
-
     /// Returns the version at the configured release URL, if it is signed and newer than this one.
     pub(crate) async fn available_version(&self) -> Option<String> {
         let config = &self.config.update;

@@ -11,6 +11,7 @@ use drive::{
     QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan,
     ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
+use membership::DriveBacking;
 use parking_lot::RwLock;
 use server_config::Endpoint;
 use server_host::clock_ms;
@@ -18,6 +19,7 @@ use server_telemetry::storage_trace::{DriveTracer, TraceChannel, TracedReader};
 use types::{DataId, DeploymentId, DriveId, NodeId};
 
 use crate::drives::offline_drive::OfflineDrive;
+use crate::drives::sharing::find_backing;
 
 /// Placeholder ID for a drive that has not been identified yet.
 pub const UNKNOWN_DRIVE_ID: DriveId = DriveId::from_bytes([0; 16]);
@@ -55,16 +57,21 @@ pub struct DriveHandle {
 
 /// The drive behind a handle.
 enum Backend {
-    Local(Arc<LocalDrive>),
+    Local(Arc<LocalDrive>, DriveBacking),
     /// An RPC client for a drive of another node.
     Remote(Arc<dyn Drive>),
     Offline(OfflineDrive),
 }
 
 impl Backend {
+    fn local(drive: LocalDrive, node: NodeId) -> Self {
+        let backing = find_backing(drive.device(), node);
+        Self::Local(Arc::new(drive), backing)
+    }
+
     fn drive(&self) -> &dyn Drive {
         match self {
-            Self::Local(drive) => &**drive,
+            Self::Local(drive, _) => &**drive,
             Self::Remote(drive) => &**drive,
             Self::Offline(drive) => drive,
         }
@@ -84,7 +91,8 @@ impl DriveHandle {
 
     /// Creates a handle for an open local drive.
     pub(crate) fn new_local(endpoint: Endpoint, drive: LocalDrive, traces: &TraceChannel) -> Self {
-        Self::new(endpoint, Backend::Local(Arc::new(drive)), Some(traces))
+        let backend = Backend::local(drive, endpoint.node);
+        Self::new(endpoint, backend, Some(traces))
     }
 
     /// Creates a handle for a position on another node, which manages the actual drive.
@@ -134,7 +142,15 @@ impl DriveHandle {
     /// Do not keep the reference: the drive cannot be closed while it is held.
     pub fn local(&self) -> Option<Arc<LocalDrive>> {
         match &*self.backend.read() {
-            Backend::Local(drive) => Some(Arc::clone(drive)),
+            Backend::Local(drive, _) => Some(Arc::clone(drive)),
+            Backend::Remote(_) | Backend::Offline(_) => None,
+        }
+    }
+
+    /// Returns the file system and disks of the attached local drive, if any.
+    pub(crate) fn backing(&self) -> Option<DriveBacking> {
+        match &*self.backend.read() {
+            Backend::Local(_, backing) => Some(backing.clone()),
             Backend::Remote(_) | Backend::Offline(_) => None,
         }
     }
@@ -146,7 +162,7 @@ impl DriveHandle {
 
     /// Attaches a local drive, which receives all further requests.
     pub(crate) fn attach(&self, drive: LocalDrive) {
-        *self.backend.write() = Backend::Local(Arc::new(drive));
+        *self.backend.write() = Backend::local(drive, self.node());
         self.attached_at_ms.store(clock_ms(), Ordering::Relaxed);
     }
 
@@ -171,7 +187,7 @@ impl DriveHandle {
         let mut backend = self.backend.write();
         let offline = OfflineDrive::new(backend.drive().identity(), reason);
         match std::mem::replace(&mut *backend, Backend::Offline(offline)) {
-            Backend::Local(drive) => Some(drive),
+            Backend::Local(drive, _) => Some(drive),
             Backend::Remote(_) | Backend::Offline(_) => None,
         }
     }
@@ -189,7 +205,7 @@ impl Drive for DriveHandle {
     fn endpoint(&self) -> String {
         let address = match &*self.backend.read() {
             Backend::Remote(drive) => drive.endpoint(),
-            Backend::Local(_) | Backend::Offline(_) => String::new(),
+            Backend::Local(..) | Backend::Offline(_) => String::new(),
         };
         format!("{address}{}", self.path().display())
     }

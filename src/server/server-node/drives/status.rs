@@ -72,6 +72,7 @@ pub fn drive_report(handle: &DriveHandle) -> NodeDriveStatus {
         free: stats.disk_free,
         used: stats.entries > 0,
         entries: stats.entries,
+        backing: handle.backing().filter(|_| is_online(handle)),
     }
 }
 

@@ -73,6 +73,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             if let Some(usage) = &snapshot.usage {
                 usage.write_totals(page);
             }
+            advisor(page, snapshot);
             kms_health(page, &snapshot.keys);
             node_ca(page, snapshot.node_ca);
             node_activity(page, metrics, snapshot);
@@ -138,6 +139,15 @@ fn node_settings(page: &mut Page, snapshot: &MetricsSnapshot) {
     let help = "How long this node may have been missing changes to users and policies.";
     let staleness_ms = snapshot.staleness_secs.saturating_mul(1000);
     page.gauge("minio_node_iam_since_last_sync_millis", help, staleness_ms);
+}
+
+fn advisor(page: &mut Page, snapshot: &MetricsSnapshot) {
+    let samples = snapshot.advisor.iter().map(|&(check, has_finding)| {
+        let labels = [("check", check.id()), ("severity", check.severity().name())];
+        sample(&labels, has_finding.into())
+    });
+    let help = "1 if this check of the advisor has a finding.";
+    page.family("sarsen_advisor_finding", GAUGE, help, samples);
 }
 
 fn software(page: &mut Page) {

@@ -95,6 +95,8 @@ pub struct MetricsSnapshot {
     pub state_degraded: bool,
     /// The faults that this node detects in itself.
     pub self_check: crate::self_check::SelfCheck,
+    /// Whether each check had a finding in the advisor's last periodic run.
+    pub advisor: Vec<(admin_types::advisor::Check, bool)>,
     /// Log lines that were dropped because the output was blocked.
     pub dropped_log_lines: u64,
     /// Number of gossip messages that this node rejected.
@@ -148,9 +150,9 @@ pub struct DriveSnapshot {
     pub geometry: Geometry,
     /// Whether it is online.
     pub online: bool,
-    /// Size of its file system.
+    /// Its part of the size of its file system.
     pub total_bytes: u64,
-    /// Free space on its file system.
+    /// Its part of the free space.
     pub free_bytes: u64,
     /// Free inodes on its file system.
     pub free_inodes: u64,

@@ -57,6 +57,8 @@ struct ProgressState {
     done: u64,
     extent: Extent,
     waiting_for: Option<&'static str>,
+    /// When the job got its work, or last visited an item. `None` while it is idle.
+    last_advance: Option<Instant>,
     is_retrying: bool,
     has_deferred_retry: bool,
     last_error: Option<(Instant, String)>,
@@ -91,6 +93,9 @@ impl Progress {
         self.counters.lock().items += items;
         let mut state = self.state.lock();
         state.done += items;
+        if items > 0 && state.pass.is_some() {
+            state.last_advance = Some(Instant::now());
+        }
         if let Some(Pass {
             periods: [previous, current],
             ..
@@ -116,7 +121,9 @@ impl Progress {
 
     /// Reports what the job needs before its next step, as a noun phrase.
     pub fn set_waiting(&self, waiting_for: &'static str) {
-        self.state.lock().waiting_for = Some(waiting_for);
+        let mut state = self.state.lock();
+        state.waiting_for = Some(waiting_for);
+        state.last_advance.get_or_insert_with(Instant::now);
     }
 
     /// Reports whether a part of the work has failed, and was deferred so that the rest can proceed.
@@ -148,6 +155,7 @@ impl Progress {
         let now = Instant::now();
         let mut state = self.state.lock();
         state.waiting_for = None;
+        state.last_advance.get_or_insert(now);
         state.pass.get_or_insert(Pass {
             started: now,
             last_checkpoint: now,
@@ -159,13 +167,16 @@ impl Progress {
     pub(crate) fn finish_pass(&self) {
         let mut state = self.state.lock();
         state.pass = None;
+        state.last_advance = None;
         state.extent = Extent::Unknown;
         state.waiting_for = None;
         state.is_retrying = false;
     }
 
     pub(super) fn reset_rate(&self) {
-        if let Some(pass) = &mut self.state.lock().pass {
+        let mut state = self.state.lock();
+        state.last_advance = Some(Instant::now());
+        if let Some(pass) = &mut state.pass {
             pass.periods = [(Instant::now(), 0); 2];
         }
     }
@@ -219,10 +230,37 @@ impl Progress {
             total,
             rate,
             eta_seconds: remaining.map(|items| (items as f64 / rate).ceil() as u64),
+            stalled_seconds: current
+                .last_advance
+                .map_or(0, |time| time.elapsed().as_secs()),
             last_error: current.last_error.map(|(time, message)| JobFailure {
                 message,
                 age_seconds: time.elapsed().as_secs(),
             }),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn stall_time_grows_only_while_there_is_work_and_no_progress() {
+        let progress = Progress::default();
+        let stalled_after_a_minute = async || {
+            tokio::time::advance(Duration::from_secs(60)).await;
+            progress.status(false, &|_| None).stalled_seconds
+        };
+        assert_eq!(stalled_after_a_minute().await, 0);
+        progress.set_waiting("a drive");
+        assert_eq!(stalled_after_a_minute().await, 60);
+        progress.start_pass();
+        progress.advance(0);
+        assert_eq!(stalled_after_a_minute().await, 120);
+        progress.advance(1);
+        assert_eq!(stalled_after_a_minute().await, 60);
+        progress.finish_pass();
+        assert_eq!(stalled_after_a_minute().await, 0);
     }
 }

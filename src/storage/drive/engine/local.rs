@@ -347,6 +347,11 @@ impl LocalDrive {
         position
     }
 
+    /// Returns the device number of the drive's file system, without accessing it.
+    pub fn device(&self) -> u64 {
+        self.shared.root.device()
+    }
+
     /// Returns a snapshot of the drive's metrics.
     pub fn stats(&self) -> Stats {
         let counters = &self.shared.counters;

@@ -233,6 +233,11 @@ impl DriveRoot {
         }
     }
 
+    /// Returns the device number of the file system.
+    pub(crate) fn device(&self) -> u64 {
+        self.device
+    }
+
     /// Queries the current free space.
     pub(crate) fn space(&self) -> Result<DiskSpace, Error> {
         let stat = rustix::fs::fstatvfs(&self.handles.root).map_err(from_errno)?;

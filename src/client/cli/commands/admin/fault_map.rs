@@ -46,7 +46,8 @@ impl FaultMapArgs {
 fn describe(map: &FaultMap) -> String {
     let margin = |tolerance: Option<Tolerance>| {
         tolerance.map_or("fail".to_owned(), |tolerance| {
-            format!("tolerate {tolerance}")
+            let caveat = tolerance.shared_disk_caveat(map.drives_per_disk);
+            format!("tolerate {tolerance}{caveat}")
         })
     };
     let is_simulated = map
@@ -68,11 +69,6 @@ fn describe(map: &FaultMap) -> String {
             margin(map.tolerance.cluster_state)
         ),
     ];
-    lines.extend(
-        map.warnings
-            .iter()
-            .map(|warning| format!("Warning: {warning}")),
-    );
     for set in &map.sets {
         lines.push(format!(
             "\nPool {}, set {} ({}+{}): reads {}; writes {}",

@@ -10,6 +10,7 @@ use http::Method;
 use s3_client::{AdminRequest, parse_document};
 use serde_json::{Value, json};
 
+use crate::commands::doctor::{format_finding, format_verdict};
 use crate::error::Error;
 use crate::output::format_size;
 use crate::session::Session;
@@ -70,7 +71,12 @@ fn format_info(info: &ServerInfo) -> Vec<String> {
         let objects = format_count(objects, "object");
         lines.push(format!("{used} used, {buckets}, {objects}"));
     }
-    lines.extend(info.fault_tolerance.iter().flat_map(format_tolerance));
+    if let Some(tolerance) = &info.fault_tolerance {
+        lines.extend(format_tolerance(
+            tolerance,
+            info.drives_per_disk.unwrap_or(1),
+        ));
+    }
     lines.push(format!(
         "{} online, {} offline, EC:{}",
         format_count(info.backend.online_disks as u64, "drive"),
@@ -81,13 +87,15 @@ fn format_info(info: &ServerInfo) -> Vec<String> {
     lines.extend(
         available.map(|version| format!("Version {version} is available: see `admin update`.")),
     );
-    let warnings = info.warnings.iter();
-    lines.extend(warnings.map(|warning| format!("Warning: {warning}")));
-    if !info.paused_jobs.is_empty() {
-        lines.push(format!(
-            "Paused background jobs: {}",
-            info.paused_jobs.join(", ")
-        ));
+    if let Some(report) = &info.advisor {
+        lines.push(String::new());
+        lines.extend(report.findings.iter().map(format_finding));
+        let hint = if report.findings.is_empty() {
+            ""
+        } else {
+            " `sarsen doctor` shows the remedies."
+        };
+        lines.push(format!("{}{hint}", format_verdict(report)));
     }
     lines
 }
@@ -117,14 +125,17 @@ fn format_report(report: &NodeReport) -> Vec<String> {
 }
 
 /// Describes how many more drives or nodes may fail.
-fn format_tolerance(tolerance: &FaultTolerance) -> [String; 3] {
+fn format_tolerance(tolerance: &FaultTolerance, drives_per_disk: usize) -> [String; 3] {
     let kinds = [
         ("Reads", tolerance.read),
         ("Writes", tolerance.write),
         ("Admin changes", tolerance.cluster_state),
     ];
     kinds.map(|(title, tolerance)| match tolerance {
-        Some(tolerance) => format!("{title}: {tolerance} may fail"),
+        Some(tolerance) => {
+            let caveat = tolerance.shared_disk_caveat(drives_per_disk);
+            format!("{title}: {tolerance} may fail{caveat}")
+        }
         None => format!("{title}: unavailable"),
     })
 }

@@ -81,6 +81,7 @@ fn test_snapshot() -> MetricsSnapshot {
         setup_failed: false,
         node_ca: cluster_state::CaVersion::default(),
         state_degraded: false,
+        advisor: Vec::new(),
         self_check: Default::default(),
         dropped_log_lines: 0,
         gossip_rejected: 4,

@@ -1,4 +1,4 @@
-/** The fault-tolerance map, which every node serves even without a Raft quorum. */
+/** The fault-tolerance map and the advisor, which every node serves even without a Raft quorum. */
 import type { QueryParameters } from "../router";
 import type { Stone, Tone } from "../ui";
 import { admin } from "./client";
@@ -40,7 +40,7 @@ export interface FaultToleranceMap {
   summary: string;
   status: "healthy" | "degraded" | "readOnly" | "unavailable";
   tolerance: { read: Tolerance; write: Tolerance; clusterState: Tolerance };
-  warnings: string[];
+  drivesPerDisk: number;
   stateAgeSecs: number;
   usableBytes: number;
   usableFreeBytes: number;
@@ -48,8 +48,22 @@ export interface FaultToleranceMap {
   sets: MapSet[];
 }
 
+export interface Finding {
+  check: string;
+  severity: "critical" | "warning" | "notice";
+  message: string;
+  remedy: string;
+  manual: string;
+}
+
+export interface AdvisorReport {
+  healthy: boolean;
+  /** The most severe first. */
+  findings: Finding[];
+}
+
 const HEALTH: Record<FaultToleranceMap["status"], { tone: Tone; label: string }> = {
-  healthy: { tone: "ok", label: "Healthy" },
+  healthy: { tone: "ok", label: "All drives online" },
   degraded: { tone: "warning", label: "Degraded" },
   readOnly: { tone: "danger", label: "Read-only" },
   unavailable: { tone: "danger", label: "Unavailable" },
@@ -60,6 +74,11 @@ export function fetchFaultTolerance(signal?: AbortSignal, query?: QueryParameter
   return admin<FaultToleranceMap>("GET", "fault-tolerance", { query, signal });
 }
 
+export function fetchAdvisor(signal?: AbortSignal) {
+  return admin<AdvisorReport>("GET", "advisor", { signal });
+}
+
+/** Describes only drives and quorums. The advisor decides whether the deployment is healthy. */
 export function describeHealth(map: FaultToleranceMap) {
   return HEALTH[map.status];
 }

@@ -10,6 +10,7 @@ import { Events } from "./events";
 import { General } from "./general";
 import { Lifecycle } from "./lifecycle";
 import { BucketPolicy } from "./policy";
+import { BucketPublicBadge } from "./public-badge";
 import { Replication } from "./replication";
 import { Uploads } from "./uploads";
 
@@ -34,6 +35,7 @@ export default function BucketSettings() {
     );
   const actions = (
     <>
+      <BucketPublicBadge bucket={bucket} />
       <Button icon={FolderOpen} href={href("objects", { bucket })}>
         Objects
       </Button>

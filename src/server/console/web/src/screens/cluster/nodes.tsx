@@ -1,6 +1,6 @@
 import { RotateCw } from "lucide-preact";
 import { admin } from "../../api/client";
-import { fetchFaultTolerance } from "../../api/health";
+import type { AdvisorReport } from "../../api/health";
 import { controlService } from "../../api/service";
 import { ALIAS, command, formatDuration } from "../../format";
 import { may } from "../../session";
@@ -16,6 +16,7 @@ import {
   useQuery,
 } from "../../ui";
 import { Intro, capitalize } from "../common/layout";
+import { Findings, isFreeze, unfreeze } from "./findings";
 import {
   RolloutCard,
   type UpdateStatus,
@@ -24,7 +25,6 @@ import {
   useUpdateStatus,
 } from "./rollout";
 import { POLLING, Usage } from "./status";
-import { HealthWarning, isFreezeWarning, unfreeze } from "./warning";
 
 interface NodeInfo {
   endpoint: string;
@@ -41,12 +41,11 @@ const sumSpace = (node: NodeInfo, field: "totalspace" | "availspace") =>
 
 export function Nodes() {
   const info = useQuery(
-    (signal) => admin<{ servers: NodeInfo[] }>("GET", "info", { signal }),
+    (signal) => admin<{ servers: NodeInfo[]; advisor: AdvisorReport }>("GET", "info", { signal }),
     [],
     POLLING,
   );
   const status = useUpdateStatus().data;
-  const frozen = useQuery(fetchFaultTolerance, [], POLLING).data?.warnings.find(isFreezeWarning);
   const roleOf = (node: NodeInfo) => status?.nodes.find(({ address }) => address === node.endpoint);
   const mayRestart = may("admin:ServiceRestart");
   return (
@@ -67,7 +66,7 @@ export function Nodes() {
           />
         )}
       </Intro>
-      {frozen && <HealthWarning text={frozen} />}
+      <Findings findings={info.data?.advisor.findings.filter(isFreeze) ?? []} />
       {status?.rollout && isUnfinished(status.rollout) && (
         <RolloutCard rollout={status.rollout} nodes={status.nodes} />
       )}

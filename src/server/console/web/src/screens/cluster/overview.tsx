@@ -1,6 +1,11 @@
 import { Crosshair } from "lucide-preact";
 import { useRef, useState } from "preact/hooks";
-import { type FaultToleranceMap, describeHealth, fetchFaultTolerance } from "../../api/health";
+import {
+  type FaultToleranceMap,
+  describeHealth,
+  fetchAdvisor,
+  fetchFaultTolerance,
+} from "../../api/health";
 import { formatBytes, formatDuration, plural, visible } from "../../format";
 import { href, navigate, route } from "../../router";
 import { may } from "../../session";
@@ -16,9 +21,9 @@ import {
   useQuery,
 } from "../../ui";
 import { BucketField, useFields } from "../common/fields";
+import { Findings, isFreeze } from "./findings";
 import { DriveMap, type Failures } from "./map";
 import { POLLING, formatTolerance } from "./status";
-import { HealthWarning, isFreezeWarning } from "./warning";
 
 const NO_FAILURES: Failures = { node: [], drive: [] };
 const STALE_STATE_SECS = 10;
@@ -31,6 +36,7 @@ export function Overview() {
     [failures],
     POLLING,
   );
+  const findings = useQuery(fetchAdvisor, [], POLLING).data?.findings ?? [];
   // The map stays on the screen, and keeps the focus, while a new selection is evaluated.
   const loaded = useRef(query);
   if (query.data) loaded.current = query;
@@ -52,14 +58,12 @@ export function Overview() {
     <Async query={{ ...loaded.current, ...query }}>
       {(map) => (
         <>
-          <Summary map={map} />
-          {map.warnings.map((warning) => (
-            <HealthWarning key={warning} text={warning} />
-          ))}
+          <Summary map={map} isFrozen={findings.some(isFreeze)} />
+          <Findings findings={findings} />
           <Card
             flush
             title="Drives by node and erasure set"
-            description="Select nodes or drives to see what happens if they fail. The cluster is not affected."
+            description="Select nodes or drives to see what happens if they fail. This is only a simulation."
             actions={actions}
           >
             <DriveMap map={map} failures={failures} onChange={setFailures} />
@@ -85,12 +89,16 @@ export function Overview() {
   );
 }
 
-function Summary({ map }: { map: FaultToleranceMap }) {
+function Summary({ map, isFrozen }: { map: FaultToleranceMap; isFrozen: boolean }) {
   const { tone, label } = describeHealth(map);
   const isSimulated = [...map.nodes, ...map.sets.flatMap((set) => set.drives)].some(
     (item) => item.assumedFailed,
   );
-  const outage = map.warnings.some(isFreezeWarning) ? "frozen" : "no quorum";
+  const outage = isFrozen ? "frozen" : "no quorum";
+  const margin =
+    map.drivesPerDisk > 1
+      ? `can still fail, but ${map.drivesPerDisk} drives share a disk`
+      : "can still fail";
   const services = [
     ["Writes", map.tolerance.write, outage],
     ["Reads", map.tolerance.read, outage],
@@ -109,7 +117,7 @@ function Summary({ map }: { map: FaultToleranceMap }) {
             key={name}
             label={name}
             value={formatTolerance(tolerance)}
-            hint={tolerance ? "can still fail" : cause}
+            hint={tolerance ? margin : cause}
           />
         ))}
         <Stat

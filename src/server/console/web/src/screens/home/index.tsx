@@ -18,6 +18,7 @@ import {
   Time,
   useQuery,
 } from "../../ui";
+import { type PublicAccess, PublicBadge } from "../bucket/public-badge";
 import { folderHref } from "../objects/paths";
 import { CreateBucketDialog } from "./create-bucket";
 import { HealthSummary } from "./health-summary";
@@ -33,7 +34,11 @@ interface BucketRow {
   size?: number;
   objects?: number;
   access: { read: boolean; write: boolean };
-  details?: { versioning: boolean; quota?: { quota?: number; size?: number; objects?: number } };
+  details?: {
+    versioning: boolean;
+    public?: PublicAccess;
+    quota?: { quota?: number; size?: number; objects?: number };
+  };
 }
 
 /** Adds the prefixes of buckets that the user cannot list from the root. */
@@ -58,6 +63,7 @@ function renderProperties({ details, access }: BucketRow) {
   const objects = details?.quota?.objects;
   return (
     <div class="row">
+      <PublicBadge access={details?.public} />
       {details?.versioning && <Badge>Versioned</Badge>}
       {!!quota && <Badge>Quota {formatBytes(quota)}</Badge>}
       {!!objects && <Badge>Quota {plural(objects, "object")}</Badge>}

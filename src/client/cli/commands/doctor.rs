@@ -1,0 +1,62 @@
+//! `doctor`: shows the findings of the server's advisor.
+
+use admin_types::advisor::{Finding, Report, Severity};
+use clap::Args;
+use http::Method;
+use s3_client::AdminRequest;
+
+use crate::error::Error;
+use crate::session::Session;
+
+/// Arguments of `doctor`.
+#[derive(Args)]
+pub(crate) struct DoctorArgs {
+    /// Server alias.
+    alias: String,
+}
+
+impl DoctorArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
+        let request = AdminRequest::new(&client, Method::GET, "advisor");
+        let (report, json): (Report, _) = request.read_document().await?;
+        let printed = session.output.print(json, format_report(&report));
+        // A closed pipe counts as success, and so must not replace this failure.
+        if report.healthy {
+            printed
+        } else {
+            Err(Error::PartialFailure(1))
+        }
+    }
+}
+
+fn format_report(report: &Report) -> String {
+    let mut lines = Vec::new();
+    for group in report.findings.chunk_by(|a, b| a.manual == b.manual) {
+        lines.extend(group.iter().map(format_finding));
+        if let Some(Finding { remedy, manual, .. }) = group.first() {
+            lines.push(format!("  Remedy: {remedy}\n  Manual: {manual}\n"));
+        }
+    }
+    lines.push(format_verdict(report).to_owned());
+    lines.join("\n")
+}
+
+/// Formats the severity and message as one line.
+pub(super) fn format_finding(finding: &Finding) -> String {
+    let label = match finding.severity {
+        Severity::Critical => "Critical",
+        Severity::Warning => "Warning",
+        Severity::Notice => "Notice",
+    };
+    format!("{label}: {}", finding.message)
+}
+
+/// Returns a sentence that states whether the deployment is healthy.
+pub(super) fn format_verdict(report: &Report) -> &'static str {
+    if report.healthy {
+        "Healthy."
+    } else {
+        "Not healthy: data or service is affected or at risk."
+    }
+}

@@ -1,0 +1,220 @@
+//! The advisor's findings: everything that needs an operator's attention. A Sarsen extension.
+
+use serde::{Deserialize, Serialize};
+
+/// The response of `GET advisor`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    /// Whether no finding is more severe than a notice.
+    pub healthy: bool,
+    /// The findings, most severe first. Those of one check are adjacent.
+    pub findings: Vec<Finding>,
+}
+
+impl Report {
+    /// Sorts the findings, and derives [`Self::healthy`] from them.
+    pub fn new(mut findings: Vec<Finding>) -> Self {
+        findings.sort_by_key(|finding| (finding.severity, finding.check));
+        Self {
+            healthy: findings
+                .iter()
+                .all(|finding| finding.severity == Severity::Notice),
+            findings,
+        }
+    }
+}
+
+/// A condition that needs attention. Its text has no secrets and no control characters.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    /// The kind of condition.
+    pub check: Check,
+    /// The severity of that check.
+    pub severity: Severity,
+    /// The affected nodes, drives, buckets or target. Empty for the whole deployment.
+    pub subject: String,
+    /// The condition, including its subject.
+    pub message: String,
+    /// What to do.
+    pub remedy: String,
+    /// The path and anchor of the check's section in the manual.
+    pub manual: String,
+}
+
+/// How urgent a finding is. The most urgent sorts first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Data is lost or unreadable, or requests are failing now.
+    Critical,
+    /// Data or service is affected or at risk.
+    Warning,
+    /// Advice or information.
+    Notice,
+}
+
+impl Severity {
+    /// Returns the name in documents and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+            Self::Notice => "notice",
+        }
+    }
+}
+
+macro_rules! checks {
+    ($($name:ident, $id:literal, $severity:ident, $remedy:literal;)*) => {
+        /// A kind of finding. `docs/monitor/advisor.md` describes each.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub enum Check {
+            $(
+                #[doc = concat!("`", $id, "`.")]
+                #[serde(rename = $id)]
+                $name,
+            )*
+            /// A check of a newer release.
+            #[serde(other, rename = "unknown")]
+            Unknown,
+        }
+
+        impl Check {
+            /// All checks of this release.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// Returns the stable ID, which is used in documents, metrics and the manual.
+            pub fn id(self) -> &'static str {
+                match self {
+                    $(Self::$name => $id,)*
+                    Self::Unknown => "unknown",
+                }
+            }
+
+            /// Returns the severity of its findings.
+            pub fn severity(self) -> Severity {
+                match self {
+                    $(Self::$name => Severity::$severity,)*
+                    Self::Unknown => Severity::Warning,
+                }
+            }
+
+            /// Returns what the operator should do.
+            pub fn remedy(self) -> &'static str {
+                match self {
+                    $(Self::$name => $remedy,)*
+                    Self::Unknown => "",
+                }
+            }
+        }
+    };
+}
+
+checks! {
+    ObjectsLost, "objects-lost", Critical,
+        "Bring back any offline drives. List the versions with `sarsen admin heal -r`, and \
+         restore them from a backup.";
+    ReadsUnavailable, "reads-unavailable", Critical,
+        "Bring the offline nodes or drives back. Do not empty or replace them.";
+    WritesUnavailable, "writes-unavailable", Critical,
+        "Bring the offline nodes or drives back, or free space on full drives.";
+    NoRaftQuorum, "no-raft-quorum", Critical,
+        "Bring a majority of the nodes back with their drives, and check the network between \
+         them.";
+    Frozen, "frozen", Critical,
+        "Run `sarsen admin service unfreeze`.";
+    ObjectsDegraded, "objects-degraded", Warning,
+        "Postpone maintenance. Heal writes the shards once the drives are online and have space.";
+    HealPending, "heal-pending", Notice,
+        "Wait for the heal scan before you stop a node. `sarsen admin jobs` shows its progress.";
+    ReducedParity, "reduced-parity", Notice,
+        "To give these objects the current parity, copy them again.";
+    NoParity, "no-parity", Notice,
+        "Keep a backup, or use several drives with parity.";
+    NoNodeTolerance, "no-node-tolerance", Warning,
+        "Spread each pool over three or more nodes, with parity for all drives of one node.";
+    NodeOffline, "node-offline", Warning,
+        "Read the node's log. Start it, repair its network, or replace it.";
+    NodeUnreachable, "node-unreachable", Warning,
+        "Check the node's log, firewall and DNS record. Stop any machine that it has replaced.";
+    NodeSlow, "node-slow", Warning,
+        "Check the node's CPU load, drives and network.";
+    NodeFaulty, "node-faulty", Warning,
+        "Read the node's log. Restart it if the fault persists.";
+    ClockSkew, "clock-skew", Warning,
+        "Synchronize the node's clock with NTP.";
+    NodeDrained, "node-drained", Warning,
+        "After the maintenance, run `sarsen admin node undrain`.";
+    DriveOffline, "drive-offline", Warning,
+        "Check the mount and the kernel log. Remount or replace the drive.";
+    DriveRebuilding, "drive-rebuilding", Warning,
+        "Postpone maintenance. `sarsen admin jobs` shows the progress.";
+    DriveFilling, "drive-filling", Warning,
+        "Delete objects or old versions, or add a pool.";
+    DriveSlow, "drive-slow", Warning,
+        "Check the drive's load and SMART data. Replace it if only this drive is slow.";
+    SharedDiskExceedsParity, "shared-disk-exceeds-parity", Warning,
+        "Check for missing mounts. Give each drive its own disk.";
+    SharedDisk, "shared-disk", Notice,
+        "For data that matters, give each drive its own disk, or keep a backup.";
+    KeyUnavailable, "key-unavailable", Critical,
+        "Restore the key server or its credentials. If the key is new, create it with `sarsen \
+         admin kms key create`.";
+    LdapOffline, "ldap-offline", Warning,
+        "Restore the LDAP server, or correct its settings.";
+    BacklogRejectsWrites, "backlog-rejects-writes", Critical,
+        "Restore the target, or raise its `queue_limit`. `sarsen admin event status` gives the \
+         cause.";
+    EventsUndelivered, "events-undelivered", Warning,
+        "Run `sarsen admin event status` for the cause, and restore the target.";
+    LogTargetOffline, "log-target-offline", Warning,
+        "Restore the webhook before its queue fills.";
+    RecordsDropped, "records-dropped", Notice,
+        "Find the cause in the log. Dropped records cannot be recovered.";
+    ReplicationOffline, "replication-offline", Warning,
+        "Run `sarsen replicate status` for the cause, and restore the target.";
+    ReplicationLagging, "replication-lagging", Warning,
+        "Run `sarsen replicate status`. Restore the target, or raise its bandwidth limit.";
+    ReplicationIncomplete, "replication-incomplete", Warning,
+        "Run `sarsen replicate backlog`, correct the cause, and start a resync.";
+    StandbyBehind, "standby-behind", Warning,
+        "Run `sarsen standby status` on the primary.";
+    StandbySite, "standby-site", Notice,
+        "Send writes to the primary site.";
+    HealPaused, "heal-paused", Warning,
+        "Run `sarsen admin jobs resume`.";
+    JobPaused, "job-paused", Notice,
+        "Run `sarsen admin jobs resume`.";
+    JobFailing, "job-failing", Warning,
+        "Read its last error in `sarsen admin jobs`.";
+    JobStalled, "job-stalled", Warning,
+        "Run `sarsen admin jobs` to see what it waits for.";
+    UpdateHalted, "update-halted", Warning,
+        "Run `sarsen admin update status`, then resume, cancel or roll back.";
+    UpdateRunning, "update-running", Notice,
+        "Follow it with `sarsen admin update status`.";
+    UpdateUnfinalized, "update-unfinalized", Notice,
+        "When you no longer need to roll back, run `sarsen admin update finalize`.";
+    MixedVersions, "mixed-versions", Warning,
+        "Complete the update with `sarsen admin update`, or roll it back.";
+    CertificateExpired, "certificate-expired", Critical,
+        "Renew the certificate.";
+    CertificateExpiring, "certificate-expiring", Warning,
+        "Renew the certificate.";
+    BucketPublicWrite, "bucket-public-write", Warning,
+        "Run `sarsen anonymous set private`, and use upload links or presigned URLs instead.";
+    BucketPublicRead, "bucket-public-read", Notice,
+        "If this is not intended, run `sarsen anonymous set private`.";
+    WeakRootPassword, "weak-root-password", Warning,
+        "Run `sarsen admin root rotate`.";
+    RootCredentialMismatch, "root-credential-mismatch", Notice,
+        "Configure the current root credential on the node. Its log gives the reason.";
+    PlainHttp, "plain-http", Notice,
+        "Install a certificate or start with `--tls auto`, unless a proxy terminates TLS.";
+    SecretOnDrives, "secret-on-drives", Notice,
+        "Set `SARSEN_STATE_DIR` to a directory on another disk, and back it up.";
+    ClusterStateFilling, "cluster-state-filling", Warning,
+        "Remove unused buckets, policies and access keys.";
+    CheckIncomplete, "check-incomplete", Warning,
+        "Try again. If this persists, check the load of the nodes.";
+}

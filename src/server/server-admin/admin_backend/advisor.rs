@@ -1,0 +1,162 @@
+//! Gathers the advisor's facts, for requests and for the metric.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_api::AdminContext;
+use admin_api::response::{AdminResponse, json_response};
+use admin_types::advisor::{Check, Report};
+use admin_types::iam::PublicAccess;
+use admin_types::info::ServiceStatus;
+use cluster_state::{FormatLevel, Limit, weak_password_warning};
+use drive::{Drive, used_percent};
+use futures_util::future::BoxFuture;
+use membership::NodeDriveStatus;
+use proto::admin::FactsRequest;
+use s3_types::S3Error;
+use server_node::drives::sharing::{Position, shared_disks, space_shares};
+use server_node::fault_tolerance;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use types::NodeId;
+
+use super::ClusterAdmin;
+use super::info::probe_ldap;
+use crate::advisor::evaluate;
+use crate::advisor::facts::{DriveFacts, Facts, RolloutFacts};
+
+/// Time limit for each source of facts.
+const FACTS_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the metric is refreshed.
+const METRIC_INTERVAL: Duration = Duration::from_secs(30);
+/// The checks that need [`report_for_caller`], and so have no metric.
+const CALLER_CHECKS: [Check; 2] = [Check::LdapOffline, Check::WeakRootPassword];
+
+/// Returns the current findings.
+pub(super) async fn handle(
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let (ldap, ()) = tokio::join!(
+        probe_ldap(ctx),
+        admin.node.sources.notifier.refresh_states()
+    );
+    json_response(&report_for_caller(admin.facts().await, &ldap, ctx))
+}
+
+/// Adds the facts that only a request has, and evaluates them all.
+pub(super) fn report_for_caller(facts: Facts, ldap: &ServiceStatus, ctx: &AdminContext) -> Report {
+    // Only root learns of a weak password, because that would help other users to guess it.
+    let root = ctx.state.root.as_ref();
+    let root = root.filter(|root| root.access_key == ctx.access_key());
+    evaluate(&Facts {
+        weak_password: root.and_then(|root| weak_password_warning(&root.secret_key)),
+        is_ldap_offline: ldap.status.as_deref() == Some("offline"),
+        ..facts
+    })
+}
+
+impl ClusterAdmin {
+    /// Refreshes the advisor's metric periodically, so that a scrape never waits. Never returns.
+    pub fn run_advisor(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                let findings = evaluate(&self.facts().await).findings;
+                *self.node.advisor_results.lock() = Check::ALL
+                    .iter()
+                    .filter(|check| !CALLER_CHECKS.contains(check))
+                    .map(|&check| (check, findings.iter().any(|found| found.check == check)))
+                    .collect();
+                sleep(METRIC_INTERVAL).await;
+            }
+        })
+    }
+
+    /// Gathers the facts of all nodes. Needs no Raft quorum, and accesses no drive.
+    pub(super) async fn facts(&self) -> Facts {
+        let node = &self.node;
+        let (mut responses, public_buckets, sites) = tokio::join!(
+            async {
+                self.collect(FactsRequest {}, FACTS_TIMEOUT, node.facts().await)
+                    .await
+            },
+            timeout(FACTS_TIMEOUT, self.find_public_buckets()),
+            timeout(FACTS_TIMEOUT, node.replicator.site_status()),
+        );
+        let state = node.cluster_state.view();
+        let reports = node.drive_reports();
+        let sets = node.topology.sets.iter();
+        let drained = state.rollouts.drained.iter();
+        let mut facts = Facts {
+            now_s: node.cluster_state.now().as_secs(),
+            is_cluster: node.admin_client.is_some(),
+            drives: self.drive_facts(&reports),
+            shared_disks: shared_disks(&reports),
+            parities: sets
+                .filter(|set| node.store.is_pool_in_use(set.id.0))
+                .map(|set| (set.id.0, node.classes(set).standard.parity()))
+                .collect(),
+            reduced_parities: fault_tolerance::reduced_parities(node),
+            missing_shards: fault_tolerance::missing_shards(node),
+            layout_warning: fault_tolerance::layout_warning(node),
+            public_buckets: public_buckets.ok().flatten(),
+            sites: sites.ok(),
+            paused_jobs: state.jobs.controls.paused.clone(),
+            drained_nodes: drained.map(|id| self.address(NodeId::new(*id))).collect(),
+            rollout: state.rollouts.unfinished().map(|rollout| RolloutFacts {
+                kind: rollout.goal.name(),
+                status: rollout.status_name(),
+            }),
+            is_unfinalized: state.format_level < FormatLevel::NEWEST,
+            state_used_percent: 100 * state.highest_use(Limit::TenantStateSize)
+                / node
+                    .cluster_state
+                    .limits()
+                    .get(Limit::TenantStateSize)
+                    .max(1),
+            ..Facts::default()
+        };
+        let mut live = self.live_nodes();
+        for (id, address) in self.addresses() {
+            if let Some(Ok(reported)) = responses.remove(&address) {
+                facts.nodes.insert(address, reported);
+            } else if let Some(status) = live.remove(&id) {
+                facts.unresponsive_nodes.insert(address, status.faults);
+            } else {
+                facts.offline_nodes.push(address);
+            }
+        }
+        facts
+    }
+
+    /// Scans the bucket policies. A scan outlives its timeout, and only one runs at a time.
+    async fn find_public_buckets(&self) -> Option<Vec<(String, PublicAccess)>> {
+        let mut cache = Arc::clone(&self.public_buckets).lock_owned().await;
+        let state = self.node.cluster_state.view();
+        let guardrails = self.node.iam.guardrails();
+        spawn_blocking(move || cache.scan(&state, guardrails))
+            .await
+            .ok()
+    }
+
+    fn drive_facts(&self, reports: &[NodeDriveStatus]) -> BTreeMap<Position, DriveFacts> {
+        let shares = space_shares(reports);
+        let live = self.live_nodes();
+        let handles = self.node.topology.handles();
+        handles
+            .filter(|handle| live.contains_key(&handle.node()))
+            .map(|handle| {
+                let identity = handle.identity();
+                let position = (identity.pool, identity.set, identity.drive_index);
+                let share = shares.get(&position).copied().unwrap_or_default();
+                let facts = DriveFacts {
+                    name: self.drive_name(handle),
+                    status: handle.status(),
+                    used_percent: used_percent(share.total, share.free),
+                };
+                (position, facts)
+            })
+            .collect()
+    }
+}

@@ -1,0 +1,465 @@
+//! Decides what needs an operator's attention (decision 0088). No I/O and no clock.
+//!
+//! A new check needs a row in `admin_types::advisor`, a field in [`Facts`] or [`NodeFacts`], a rule
+//! here, a case in `advisor/tests.rs`, and a section in `docs/monitor/advisor.md`.
+//!
+//! Messages must not include object keys, or the URLs and errors of targets.
+
+pub(crate) mod facts;
+mod findings;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use admin_types::advisor::{Check, Report};
+use admin_types::events::TargetStatus;
+use admin_types::iam::PublicAccess;
+use admin_types::jobs::JobKind;
+use drive::{NEARLY_FULL_PERCENT, Status};
+use membership::NodeHealStatus;
+use server_node::node_facts::NodeFacts;
+
+use self::facts::{Facts, RolloutFacts};
+use self::findings::{Findings, list_names};
+
+/// The mean latency from which a drive is slow.
+const SLOW_DRIVE_LATENCY: Duration = Duration::from_millis(500);
+/// The age from which an undelivered event or change is reported.
+const LAG_WARNING_MINUTES: u64 = 15;
+/// The time without progress from which a job is stalled. One step can read a very large object.
+const STALL_WARNING_MINUTES: u64 = 60;
+/// The remaining validity from which a certificate is reported.
+const CERTIFICATE_WARNING_DAYS: u64 = 14;
+/// The use of the cluster state's size limit from which it is reported.
+const STATE_WARNING_PERCENT: u64 = 80;
+const SECS_PER_DAY: u64 = 86_400;
+
+/// Returns the findings that follow from `facts`.
+pub(crate) fn evaluate(facts: &Facts) -> Report {
+    let mut findings = Findings::default();
+    for (address, node) in &facts.nodes {
+        check_node(address, node, facts.now_s, &mut findings);
+    }
+    for check in [
+        check_node_faults,
+        check_redundancy,
+        check_drives,
+        check_shared_disks,
+        check_notifications,
+        check_replication,
+        check_updates,
+        check_configuration,
+    ] {
+        check(facts, &mut findings);
+    }
+    findings.into_report()
+}
+
+/// Checks the conditions that many nodes tend to have at once.
+fn check_node(address: &str, node: &NodeFacts, now_s: u64, findings: &mut Findings) {
+    let mut add = |check, condition: &str| findings.add_to_group(check, "node", address, condition);
+    if node.is_frozen {
+        add(Check::Frozen, "S3 requests are frozen");
+    }
+    if node.lacks_read_quorum {
+        add(
+            Check::ReadsUnavailable,
+            "some or all objects cannot be read",
+        );
+    }
+    if let Some(cause) = &node.write_error {
+        add(
+            Check::WritesUnavailable,
+            &format!("writes are unavailable: {cause}"),
+        );
+    }
+    if node.lacks_raft_quorum {
+        add(Check::NoRaftQuorum, "the cluster state has no Raft quorum");
+    }
+    if node.heal.degraded {
+        add(Check::HealPending, "heal has not verified all objects yet");
+    }
+    if let Some(error) = &node.key_error {
+        add(
+            Check::KeyUnavailable,
+            &format!("the default encryption key is unavailable: {error}"),
+        );
+    }
+    for name in &node.offline_webhooks {
+        add(Check::LogTargetOffline, &format!("{name} is offline"));
+    }
+    if node.lost_audit_records > 0 {
+        add(
+            Check::RecordsDropped,
+            "audit records were dropped since the last restart",
+        );
+    }
+    for (kind, job) in &node.jobs {
+        if job.is_failing {
+            add(Check::JobFailing, &format!("the {kind} job is failing"));
+        } else if job.stalled_seconds / 60 >= STALL_WARNING_MINUTES {
+            let condition = format!(
+                "the {kind} job has made no progress for over {STALL_WARNING_MINUTES} minutes"
+            );
+            add(Check::JobStalled, &condition);
+        }
+    }
+    if let Some(expiry_s) = node.certificate_expiry_s {
+        match expiry_s.saturating_sub(now_s).div_ceil(SECS_PER_DAY) {
+            0 => add(Check::CertificateExpired, "a TLS certificate has expired"),
+            1 => add(
+                Check::CertificateExpiring,
+                "a TLS certificate expires within a day",
+            ),
+            days @ 2..=CERTIFICATE_WARNING_DAYS => {
+                add(
+                    Check::CertificateExpiring,
+                    &format!("a TLS certificate expires within {days} days"),
+                );
+            }
+            _ => {}
+        }
+    }
+    if node.is_plain_http {
+        add(Check::PlainHttp, "clients connect over plain HTTP");
+    }
+    if node.has_secret_on_drives {
+        add(
+            Check::SecretOnDrives,
+            "the cluster secret is stored on the drives that it encrypts",
+        );
+    }
+    if node.has_root_mismatch {
+        add(
+            Check::RootCredentialMismatch,
+            "the configured root credential is not in effect",
+        );
+    }
+}
+
+/// Removes the remedy from a log message of the form "cause; remedy".
+fn strip_remedy(message: &str) -> &str {
+    message.split_once("; ").map_or(message, |(cause, _)| cause)
+}
+
+fn check_node_faults(facts: &Facts, findings: &mut Findings) {
+    for address in &facts.offline_nodes {
+        findings.add(
+            Check::NodeOffline,
+            address,
+            format!("node {address} is offline"),
+        );
+    }
+    for address in &facts.drained_nodes {
+        findings.add(
+            Check::NodeDrained,
+            address,
+            format!("node {address} is drained"),
+        );
+    }
+    let mut add = |check, address: &str, fault: &str| {
+        findings.add(check, address, format!("node {address}: {fault}"));
+    };
+    for (address, faults) in &facts.unresponsive_nodes {
+        add(
+            Check::NodeUnreachable,
+            address,
+            "it did not report its status",
+        );
+        for fault in faults {
+            add(Check::NodeUnreachable, address, strip_remedy(fault));
+        }
+    }
+    for (address, node) in &facts.nodes {
+        for (name, fault) in &node.faults {
+            match name.as_str() {
+                "clock" => add(Check::ClockSkew, address, strip_remedy(fault)),
+                "reachability" | "dns" => add(Check::NodeUnreachable, address, strip_remedy(fault)),
+                "sync" => add(Check::NodeSlow, address, strip_remedy(fault)),
+                _ => add(Check::NodeFaulty, address, fault),
+            }
+        }
+        for (peer, fault) in &node.broken_links {
+            let fault = format!("{} (reported by {address})", strip_remedy(fault));
+            add(Check::NodeUnreachable, peer, &fault);
+        }
+        for peer in &node.slow_peers {
+            add(
+                Check::NodeSlow,
+                peer,
+                "it responds more slowly than other nodes",
+            );
+        }
+    }
+}
+
+fn check_redundancy(facts: &Facts, findings: &mut Findings) {
+    let mut add_total = |check, what: &str, field: fn(&NodeHealStatus) -> u64| {
+        let counts = facts.nodes.values().map(|node| field(&node.heal));
+        let total = counts.fold(0, u64::saturating_add);
+        if total > 0 {
+            findings.add(check, "", format!("{what}: {total}"));
+        }
+    };
+    add_total(
+        Check::ObjectsLost,
+        "object versions with too few valid shards",
+        |heal| heal.lost,
+    );
+    add_total(
+        Check::ObjectsLost,
+        "interrupted writes that are unreadable while drives are offline",
+        |heal| heal.undecidable,
+    );
+    add_total(
+        Check::ObjectsDegraded,
+        "objects that could not be fully healed",
+        |heal| heal.unhealed,
+    );
+
+    // Pools and sets are counted from 1, as in the fault-tolerance map.
+    let number = |index: &u16| (u32::from(*index) + 1).to_string();
+    for ((pool, set), missing) in &facts.missing_shards {
+        let subject = format!("pool {}, set {}", number(pool), number(set));
+        let message =
+            format!("{subject}: some objects lack {missing} of their shards on online drives");
+        findings.add(Check::ObjectsDegraded, &subject, message);
+    }
+    for (pool, parity) in &facts.parities {
+        if let Some(lowest) = facts.reduced_parities.get(pool) {
+            let condition = format!(
+                "some objects are stored with EC:{lowest}, which limits the tolerance of reads; \
+                 new STANDARD objects get EC:{parity}"
+            );
+            findings.add_to_group(Check::ReducedParity, "pool", &number(pool), &condition);
+        }
+        if *parity == 0 {
+            let condition = "objects have no parity, and so no protection against a drive failure";
+            findings.add_to_group(Check::NoParity, "pool", &number(pool), condition);
+        }
+    }
+    if let Some(warning) = facts.layout_warning {
+        findings.add(Check::NoNodeTolerance, "", strip_remedy(warning));
+    }
+}
+
+fn check_drives(facts: &Facts, findings: &mut Findings) {
+    let mut add = |check, name: &str, state: &str| {
+        findings.add(check, name, format!("drive {name} is {state}"));
+    };
+    for drive in facts.drives.values() {
+        let name = &drive.name;
+        match drive.status {
+            Status::Offline(_) => add(Check::DriveOffline, name, "offline"),
+            Status::ReadOnly => add(Check::DriveOffline, name, "read-only"),
+            Status::Rebuilding => add(Check::DriveRebuilding, name, "being rebuilt"),
+            Status::Full => add(Check::DriveFilling, name, "full"),
+            Status::Online => {}
+        }
+        if drive.status != Status::Full && drive.used_percent >= NEARLY_FULL_PERCENT {
+            add(
+                Check::DriveFilling,
+                name,
+                &format!("{}% full", drive.used_percent),
+            );
+        }
+    }
+    for (address, node) in &facts.nodes {
+        for (path, latency) in &node.drive_latencies {
+            if *latency >= SLOW_DRIVE_LATENCY {
+                let state = format!("slow: an operation takes {} ms", latency.as_millis());
+                add(Check::DriveSlow, &format!("{address}{path}"), &state);
+            }
+        }
+    }
+}
+
+fn check_shared_disks(facts: &Facts, findings: &mut Findings) {
+    for disk in &facts.shared_disks {
+        let exceeds_parity = disk.drives_by_set().any(|drives| {
+            let parity = drives
+                .first()
+                .and_then(|(pool, ..)| facts.parities.get(pool));
+            parity.is_some_and(|parity| drives.len() > *parity)
+        });
+        let check = if exceeds_parity && facts.is_cluster {
+            Check::SharedDiskExceedsParity
+        } else {
+            Check::SharedDisk
+        };
+        let effect = if exceeds_parity {
+            "there is no protection against its failure"
+        } else {
+            "they fail together"
+        };
+        let drives = disk
+            .drives
+            .iter()
+            .filter_map(|position| facts.drives.get(position));
+        let names = list_names(&Vec::from_iter(drives.map(|drive| drive.name.as_str())));
+        let count = disk.drives.len();
+        let message = format!(
+            "{count} drives share the disk {}, so {effect}: {names}",
+            disk.name
+        );
+        findings.add(check, &names, message);
+    }
+}
+
+fn check_notifications(facts: &Facts, findings: &mut Findings) {
+    let mut targets: BTreeMap<&str, TargetStatus> = BTreeMap::new();
+    for target in facts.nodes.values().flat_map(|node| &node.event_targets) {
+        targets
+            .entry(&target.arn)
+            .and_modify(|sum| sum.merge(target.clone()))
+            .or_insert_with(|| target.clone());
+    }
+    for (arn, target) in targets {
+        let mut add = |check, problem: &str| {
+            findings.add(check, arn, format!("notification target {arn} {problem}"));
+        };
+        let state = target.state.as_str();
+        let lag_minutes = target.oldest_seconds / 60;
+        if target.is_full && target.overflow == "drop" {
+            add(
+                Check::EventsUndelivered,
+                "has a full backlog, and new events are dropped",
+            );
+        } else if target.is_full {
+            add(
+                Check::BacklogRejectsWrites,
+                "has a full backlog, and writes that it subscribes to fail",
+            );
+        } else if target.backlog > 0 && state != TargetStatus::ONLINE {
+            add(
+                Check::EventsUndelivered,
+                &format!("is {state} and has undelivered events"),
+            );
+        } else if matches!(state, "offline" | "invalid") {
+            add(Check::EventsUndelivered, &format!("is {state}"));
+        } else if lag_minutes >= LAG_WARNING_MINUTES {
+            add(
+                Check::EventsUndelivered,
+                &format!("lags by {lag_minutes} minutes"),
+            );
+        }
+        if target.dead_letters > 0 {
+            add(Check::EventsUndelivered, "has dead letters");
+        }
+        if let count @ 1.. = target.dropped {
+            add(
+                Check::RecordsDropped,
+                &format!("has missed events ({count} dropped since the last restart)"),
+            );
+        }
+    }
+}
+
+fn check_replication(facts: &Facts, findings: &mut Findings) {
+    let mut add = |check, name: &str, condition: &str| {
+        findings.add_to_group(check, "bucket", name, condition)
+    };
+    let lagging = format!("replication lags by over {LAG_WARNING_MINUTES} minutes");
+    for NodeFacts { replication, .. } in facts.nodes.values() {
+        for bucket in &replication.offline {
+            add(
+                Check::ReplicationOffline,
+                bucket,
+                "a replication target is offline",
+            );
+        }
+        for bucket in &replication.incomplete {
+            add(
+                Check::ReplicationIncomplete,
+                bucket,
+                "a replication target has missed changes",
+            );
+        }
+        for (bucket, seconds) in &replication.lags {
+            if seconds / 60 >= LAG_WARNING_MINUTES {
+                add(Check::ReplicationLagging, bucket, &lagging);
+            }
+        }
+    }
+    let Some(sites) = &facts.sites else {
+        findings.add(
+            Check::CheckIncomplete,
+            "",
+            "the check of the standby site timed out",
+        );
+        return;
+    };
+    if sites.primary.is_some() {
+        findings.add(Check::StandbySite, "", "this site is a read-only standby");
+    }
+    if sites.primary.iter().chain(&sites.standby).any(|site| {
+        site.lag_seconds(sites.now_ms) / 60 >= LAG_WARNING_MINUTES
+            || !site.progress.exceptions.is_empty()
+            || !site.progress.error.is_empty()
+    }) {
+        findings.add(Check::StandbyBehind, "", "the standby site is not current");
+    }
+}
+
+fn check_updates(facts: &Facts, findings: &mut Findings) {
+    if let Some(RolloutFacts { kind, status }) = facts.rollout {
+        let message = format!("a rolling {kind} is {status}");
+        if matches!(status, "staging" | "running") {
+            findings.add(Check::UpdateRunning, "", message);
+            return;
+        }
+        findings.add(Check::UpdateHalted, "", message);
+    } else if facts.is_unfinalized {
+        let message = "some features of this release are off until the update is finalized";
+        findings.add(Check::UpdateUnfinalized, "", message);
+    }
+    let versions = BTreeSet::from_iter(facts.nodes.values().map(|node| node.version.as_str()));
+    if versions.len() > 1 {
+        let versions = list_names(&Vec::from_iter(versions));
+        findings.add(
+            Check::MixedVersions,
+            "",
+            format!("nodes run different versions: {versions}"),
+        );
+    }
+}
+
+fn check_configuration(facts: &Facts, findings: &mut Findings) {
+    for kind in &facts.paused_jobs {
+        let check = if *kind == JobKind::Heal {
+            Check::HealPaused
+        } else {
+            Check::JobPaused
+        };
+        findings.add(check, kind.name(), format!("the {kind} job is paused"));
+    }
+    if facts.public_buckets.is_none() {
+        findings.add(
+            Check::CheckIncomplete,
+            "",
+            "the check of the bucket policies timed out",
+        );
+    }
+    for (bucket, access) in facts.public_buckets.iter().flatten() {
+        let (check, condition) = match access {
+            PublicAccess::Read => (Check::BucketPublicRead, "anonymous users can read"),
+            PublicAccess::Write => (Check::BucketPublicWrite, "anonymous users can write"),
+        };
+        findings.add_to_group(check, "bucket", bucket, condition);
+    }
+    if let Some(warning) = &facts.weak_password {
+        findings.add(Check::WeakRootPassword, "", warning);
+    }
+    if facts.is_ldap_offline {
+        findings.add(Check::LdapOffline, "", "the LDAP server is offline");
+    }
+    if let percent @ STATE_WARNING_PERCENT.. = facts.state_used_percent {
+        findings.add(
+            Check::ClusterStateFilling,
+            "",
+            format!("the cluster state is {percent}% full"),
+        );
+    }
+}

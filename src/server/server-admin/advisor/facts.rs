@@ -1,0 +1,61 @@
+//! The input of the advisor.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use admin_types::iam::PublicAccess;
+use admin_types::jobs::JobKind;
+use admin_types::standby::SiteStatus;
+use server_node::drives::sharing::{Position, SharedDisk};
+use server_node::node_facts::NodeFacts;
+
+/// The observations of a deployment at one time. Nodes are named by their address.
+#[derive(Default)]
+pub(crate) struct Facts {
+    /// Cluster time, in Unix seconds.
+    pub(crate) now_s: u64,
+    pub(crate) is_cluster: bool,
+    /// The nodes that reported.
+    pub(crate) nodes: BTreeMap<String, NodeFacts>,
+    /// The live nodes that did not, with the faults that they publish through gossip.
+    pub(crate) unresponsive_nodes: BTreeMap<String, Vec<String>>,
+    pub(crate) offline_nodes: Vec<String>,
+    pub(crate) drained_nodes: Vec<String>,
+    /// The drives of the live nodes.
+    pub(crate) drives: BTreeMap<Position, DriveFacts>,
+    pub(crate) shared_disks: Vec<SharedDisk>,
+    /// The `STANDARD` parity of each pool in use.
+    pub(crate) parities: BTreeMap<u16, usize>,
+    /// The lowest stored parity of each pool in which it is less than that.
+    pub(crate) reduced_parities: BTreeMap<u16, usize>,
+    /// The most shards that an object lacks, by pool and set.
+    pub(crate) missing_shards: BTreeMap<(u16, u16), usize>,
+    /// Why the layout tolerates no node failure.
+    pub(crate) layout_warning: Option<&'static str>,
+    /// `None` after a timeout.
+    pub(crate) public_buckets: Option<Vec<(String, PublicAccess)>>,
+    /// `None` after a timeout.
+    pub(crate) sites: Option<SiteStatus>,
+    pub(crate) paused_jobs: BTreeSet<JobKind>,
+    pub(crate) rollout: Option<RolloutFacts>,
+    pub(crate) is_unfinalized: bool,
+    /// The size of the cluster state, relative to the limit for tenants.
+    pub(crate) state_used_percent: u64,
+    pub(crate) is_ldap_offline: bool,
+    /// What is wrong with the root password. Set only if the caller is root.
+    pub(crate) weak_password: Option<String>,
+}
+
+/// A drive, as the responding node sees it.
+pub(crate) struct DriveFacts {
+    /// The address of its node, followed by its path.
+    pub(crate) name: String,
+    pub(crate) status: drive::Status,
+    pub(crate) used_percent: u64,
+}
+
+/// An unfinished rollout, with the names that `admin update status` uses.
+#[derive(Clone, Copy)]
+pub(crate) struct RolloutFacts {
+    pub(crate) kind: &'static str,
+    pub(crate) status: &'static str,
+}

@@ -1,0 +1,137 @@
+//! Finds drives that share a file system or a disk. Only reports use this; quorums count drives.
+
+use std::collections::BTreeMap;
+
+use membership::{DriveBacking, NodeDriveStatus};
+use server_host::disks::{boot_id, disk_names};
+use types::NodeId;
+
+/// The most disks that are reported for one drive, to keep gossip messages small.
+const DISKS_MAX: usize = 16;
+
+/// A drive's pool, erasure set and index.
+pub type Position = (u16, u16, u8);
+
+/// A drive's equal part of its file system.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct SpaceShare {
+    /// The size in bytes.
+    pub total: u64,
+    /// The free bytes.
+    pub free: u64,
+    /// The number of drives on the file system.
+    pub drives: u64,
+}
+
+/// A disk that holds several drives.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharedDisk {
+    /// The kernel's name for it.
+    pub name: String,
+    /// The drives, in order.
+    pub drives: Vec<Position>,
+}
+
+impl SharedDisk {
+    /// Returns the drives, grouped by erasure set.
+    pub fn drives_by_set(&self) -> impl Iterator<Item = &[Position]> {
+        self.drives.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1))
+    }
+}
+
+pub(super) fn find_backing(device: u64, node: NodeId) -> DriveBacking {
+    DriveBacking {
+        host: boot_id().unwrap_or_else(|| node.as_u64().to_string()),
+        device,
+        disks: disk_names(device).into_iter().take(DISKS_MAX).collect(),
+    }
+}
+
+/// Divides the space of each file system among its drives, so that sums count it once. Omits drives
+/// of unknown size.
+pub fn space_shares(drives: &[NodeDriveStatus]) -> BTreeMap<Position, SpaceShare> {
+    let measured = || drives.iter().filter(|drive| drive.total > 0);
+    let mut counts: BTreeMap<_, u64> = BTreeMap::new();
+    for backing in measured().flat_map(|drive| &drive.backing) {
+        *counts.entry((&backing.host, backing.device)).or_default() += 1;
+    }
+    let shares = measured().map(|drive| {
+        let backing = drive.backing.as_ref();
+        let count = backing.and_then(|backing| counts.get(&(&backing.host, backing.device)));
+        let count = count.copied().unwrap_or(1);
+        let share = SpaceShare {
+            total: drive.total / count,
+            free: drive.free / count,
+            drives: count,
+        };
+        ((drive.pool, drive.set, drive.index), share)
+    });
+    shares.collect()
+}
+
+/// Returns the disks that hold more than one drive.
+pub fn shared_disks(drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
+    let mut disks: BTreeMap<_, Vec<Position>> = BTreeMap::new();
+    for drive in drives {
+        let Some(backing) = &drive.backing else {
+            continue;
+        };
+        for name in &backing.disks {
+            let position = (drive.pool, drive.set, drive.index);
+            disks
+                .entry((&backing.host, name))
+                .or_default()
+                .push(position);
+        }
+    }
+    disks
+        .into_iter()
+        .filter(|(_, drives)| drives.len() > 1)
+        .map(|((_, name), mut drives)| {
+            drives.sort_unstable();
+            SharedDisk {
+                name: name.clone(),
+                drives,
+            }
+        })
+        .collect()
+}
+
+/// Returns the most drives that one erasure set loses when a disk fails.
+pub fn drives_per_disk(drives: &[NodeDriveStatus]) -> usize {
+    let disks = shared_disks(drives);
+    let groups = disks.iter().flat_map(SharedDisk::drives_by_set);
+    groups.map(<[Position]>::len).max().unwrap_or(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_share_a_disk_but_no_space_and_hosts_share_neither() {
+        let drive = |set, index, host: &str, device| NodeDriveStatus {
+            set,
+            index,
+            total: 100,
+            backing: Some(DriveBacking {
+                host: host.to_owned(),
+                device,
+                disks: vec!["sda".to_owned()],
+            }),
+            ..NodeDriveStatus::default()
+        };
+        let drives = [
+            drive(0, 0, "a", 1),
+            drive(1, 0, "a", 1),
+            drive(0, 1, "a", 2),
+            drive(0, 2, "b", 1),
+        ];
+        let totals = space_shares(&drives).into_values().map(|share| share.total);
+        assert_eq!(Vec::from_iter(totals), [50, 100, 100, 50]);
+        let disks = shared_disks(&drives).into_iter().map(|disk| disk.drives);
+        assert_eq!(Vec::from_iter(disks), [[(0, 0, 0), (0, 0, 1), (0, 1, 0)]]);
+        assert_eq!(drives_per_disk(&drives), 2);
+        assert_eq!(drives_per_disk(&drives[2..]), 1);
+    }
+}

@@ -1,0 +1,199 @@
+//! What only this node knows about itself, as input for the advisor (decision 0088).
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use admin_types::events::TargetStatus;
+use admin_types::jobs::JobState;
+use futures_util::future::BoxFuture;
+use membership::NodeHealStatus;
+use replication::TargetReport;
+use serde::{Deserialize, Serialize};
+use server_telemetry::health::{HealthView, RaftMargin};
+use server_telemetry::router::MonitoredNode;
+
+use crate::cluster::ServingStatus;
+use crate::drives::discovery::SecretLocation;
+use crate::fault_tolerance;
+use crate::local_node::LocalNode;
+use crate::node_faults::SLOW;
+use crate::root_credential::mismatch_reason;
+
+/// The most buckets in each list, because tenants decide how many there are.
+const BUCKETS_MAX: usize = 1000;
+
+/// A node's observations. The default of each field, which older releases imply, is no fault.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeFacts {
+    /// The release that it runs.
+    pub version: String,
+    /// Whether it holds back S3 requests.
+    pub is_frozen: bool,
+    /// Whether it reaches too few drives to read every object.
+    pub lacks_read_quorum: bool,
+    /// Why an erasure set rejects its writes.
+    pub write_error: Option<String>,
+    /// Whether it cannot change the cluster state.
+    pub lacks_raft_quorum: bool,
+    /// The failed parts of its self-check, by name.
+    pub faults: BTreeMap<String, String>,
+    /// The faults of its links, by the peer's address.
+    pub broken_links: BTreeMap<String, String>,
+    /// The addresses of the peers that respond slowly.
+    pub slow_peers: BTreeSet<String>,
+    /// The health of the objects in its slots.
+    pub heal: NodeHealStatus,
+    /// The greater of the mean read and write latency of each online drive, by path.
+    pub drive_latencies: BTreeMap<String, Duration>,
+    /// The error of the last periodic check of the default master key.
+    pub key_error: Option<String>,
+    /// The notification targets.
+    pub event_targets: Vec<TargetStatus>,
+    /// The audit and log webhooks whose last delivery failed.
+    pub offline_webhooks: BTreeSet<String>,
+    /// The number of audit records that it has dropped.
+    pub lost_audit_records: u64,
+    /// Its outgoing replication.
+    pub replication: ReplicationFacts,
+    /// The kinds of jobs that have work and are not paused, by name.
+    pub jobs: BTreeMap<String, JobFacts>,
+    /// Whether clients connect without TLS.
+    pub is_plain_http: bool,
+    /// The earliest expiry of its certificates, in Unix seconds.
+    pub certificate_expiry_s: Option<u64>,
+    /// Whether its drives hold the cluster secret.
+    pub has_secret_on_drives: bool,
+    /// Whether its configured root credential is not in effect.
+    pub has_root_mismatch: bool,
+}
+
+/// The buckets whose replication is not current.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReplicationFacts {
+    /// Those with an unreachable target.
+    pub offline: Vec<String>,
+    /// Those with a target that has missed changes.
+    pub incomplete: Vec<String>,
+    /// Those with the oldest queued changes, and their age in seconds.
+    pub lags: Vec<(String, u64)>,
+}
+
+/// The jobs of one kind. Errors are left out, because they can name objects.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobFacts {
+    /// Whether the last step of any of them failed.
+    pub is_failing: bool,
+    /// For how long none of them has made progress.
+    pub stalled_seconds: u64,
+}
+
+impl LocalNode {
+    /// Returns this node's facts. Waits for no drive, peer or key server.
+    pub fn facts(&self) -> BoxFuture<'_, NodeFacts> {
+        Box::pin(async move {
+            let mut event_targets = self.sources.notifier.status_with_rules(&self.store);
+            // Without events, only a connection check shows that a target is back.
+            if event_targets.iter().any(|target| target.state == "offline") {
+                event_targets = self.event_targets().await;
+            }
+            let health = self.health();
+            let tolerance = fault_tolerance::remaining(self);
+            let lacks_read_quorum = tolerance.read.is_none() && !health.blocks_requests();
+            let sets_only = HealthView {
+                blocker: None,
+                raft_margin: RaftMargin::Spare,
+                ..health
+            };
+            let faults = self.self_check().results().into_iter();
+            let (slow, broken): (Vec<_>, Vec<_>) = self
+                .link_faults()
+                .into_iter()
+                .partition(|(_, fault)| *fault == SLOW);
+            let drives = self
+                .drive_metrics(true)
+                .into_iter()
+                .filter(|drive| drive.online);
+            let audit = &self.sources.sinks.audit;
+            let webhooks = audit.webhooks().into_iter();
+            NodeFacts {
+                version: release::VERSION.to_owned(),
+                is_frozen: *self.control.frozen().borrow(),
+                lacks_read_quorum,
+                write_error: sets_only.write_blocker().map(|cause| cause.to_string()),
+                lacks_raft_quorum: tolerance.cluster_state.is_none()
+                    || self.cluster_state.is_stalled(),
+                faults: faults
+                    .filter_map(|(name, fault)| Some((name.to_owned(), fault?)))
+                    .collect(),
+                broken_links: broken
+                    .into_iter()
+                    .map(|(peer, fault)| (peer, fault.to_owned()))
+                    .collect(),
+                slow_peers: slow.into_iter().map(|(peer, _)| peer).collect(),
+                heal: self.heal_status(),
+                drive_latencies: drives
+                    .map(|drive| (drive.path, drive.read_latency.max(drive.write_latency)))
+                    .collect(),
+                key_error: self.keyring.health().last_error.map(describe_key_error),
+                event_targets,
+                offline_webhooks: webhooks
+                    .filter_map(|(name, is_up)| (!is_up).then_some(name))
+                    .collect(),
+                lost_audit_records: audit.stats().iter().map(|target| target.lost).sum(),
+                replication: replication_facts(self.replicator.report(None).targets),
+                jobs: self.job_facts(),
+                is_plain_http: self.certificates.is_none(),
+                certificate_expiry_s: self.certificate_expiry_s(),
+                has_secret_on_drives: matches!(
+                    self.topology.secret_location,
+                    SecretLocation::Shares
+                ),
+                has_root_mismatch: mismatch_reason(self, &self.cluster_state.view()).is_some(),
+            }
+        })
+    }
+
+    fn job_facts(&self) -> BTreeMap<String, JobFacts> {
+        let kinds = self.jobs.report(&|_| None).into_iter();
+        kinds
+            .filter_map(|mut status| {
+                let jobs = &mut status.jobs;
+                jobs.retain(|job| job.has_work && job.state != JobState::Paused);
+                let facts = JobFacts {
+                    is_failing: jobs.iter().any(|job| job.state == JobState::Retrying),
+                    // Jobs of one kind take turns, so one that waits is not stalled.
+                    stalled_seconds: jobs.iter().map(|job| job.stalled_seconds).min()?,
+                };
+                Some((status.kind.to_string(), facts))
+            })
+            .collect()
+    }
+}
+
+/// Omits the key server's URL and response.
+fn describe_key_error(error: kms::Error) -> String {
+    match error {
+        kms::Error::Unavailable(_) => "the key server is unreachable or failing".to_owned(),
+        kms::Error::Denied(_) => "the key server denies access".to_owned(),
+        other => other.to_string(),
+    }
+}
+
+fn replication_facts(mut targets: Vec<TargetReport>) -> ReplicationFacts {
+    targets.sort_by_key(|target| Reverse(target.stats.lag_seconds));
+    let select = |test: fn(&&TargetReport) -> bool| targets.iter().filter(test).take(BUCKETS_MAX);
+    let bucket = |target: &TargetReport| target.bucket.clone();
+    ReplicationFacts {
+        offline: select(|target| !target.is_online).map(bucket).collect(),
+        incomplete: select(|target| target.missed.versions > 0 || target.missed.deletions)
+            .map(bucket)
+            .collect(),
+        lags: select(|target| target.stats.lag_seconds > 0)
+            .map(|target| (bucket(target), target.stats.lag_seconds))
+            .collect(),
+    }
+}
