@@ -14,7 +14,7 @@ from harness.advisor import findings, wait_for_findings
 from harness.cli import ALIAS, Client, client
 from harness.cluster.lab import Lab
 from harness.healing import PUBLIC_METRICS
-from harness.iam import SECRET, new_user
+from harness.iam import SECRET, new_policy, new_user, statement
 from harness.mounts import server_with_disks
 
 
@@ -85,6 +85,19 @@ def test_findings_need_permission_and_reveal_no_secret():
         assert "weak-root-password" in findings(server, secret="12345678")
         text = doctor(mc, "diagnostics")[1]
         assert "webhook is offline" in text and "hunter2" not in text and "password" not in text
+
+
+def test_outdated_root_credential_in_the_environment_is_reported():
+    with Server(1) as server:
+        mc = client(server)
+        mc("admin", "root", "rotate", ALIAS)
+        assert "#root-credential-mismatch" in doctor(mc)[1]
+
+
+def test_cluster_state_near_its_limit_is_reported():
+    with Server(1, variables={"SARSEN_LIMITS_STATE_SIZE": "64KiB"}) as server:
+        while "cluster-state-filling" not in findings(server):
+            new_policy(server, statement("Allow", ["s3:GetObject"], *(f"bucket/{n:0100}" for n in range(50))))
 
 
 @pytest.mark.slow

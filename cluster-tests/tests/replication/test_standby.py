@@ -132,6 +132,7 @@ def test_completeness_waits_for_queued_and_overflowed_changes(pair):
         code, output, _ = sites.run("standby", "status", "--wait", "b")
         assert code == 1 and b"may have versions that the primary lacks" in output, output
         wait_for_findings(primary, "standby-behind", "replication-incomplete")
+        wait_for_findings(standby, "standby-site")
         assert_same(inventory(standby), inventory(primary))
         sites("standby", "retry", "a")
         sites.wait_complete("b")
