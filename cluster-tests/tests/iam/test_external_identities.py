@@ -97,6 +97,14 @@ def test_disconnect_does_not_cancel_the_fetch_of_signing_keys():
         assert status == 200, fields
 
 
+def test_oidc_session_ends_with_its_token_unless_a_duration_is_requested():
+    with oidc_server() as (server, provider):
+        for action, field in ("WebIdentity", "WebIdentityToken"), ("ClientGrants", "Token"):
+            for lifetime, form, expected in (300, {}, 300), (1e30, {}, 3600), (300, {"DurationSeconds": 900}, 900):
+                _, fields = unsigned_sts(server, action, **{field: provider.token(exp=time.time() + lifetime)}, **form)
+                assert expected - 60 < seconds_until(fields["Expiration"]) <= expected + 1
+
+
 def test_role_policy_overrides_token_claims():
     with oidc_server(ROLE_POLICY="readonly") as (server, provider):
         tokens = WebIdentityProvider(

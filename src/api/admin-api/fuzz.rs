@@ -86,6 +86,8 @@ pub fn admin_settings(input: &[u8]) -> Option<()> {
 pub fn sts_request(input: &[u8]) -> Option<()> {
     let form = Query::parse(str::from_utf8(input).ok()?).ok()?;
     let request = StsRequest::parse(&form).ok()?;
-    assert!(settings::SESSION_DURATION_RANGE.contains(&request.duration));
+    if let Some(duration) = request.duration {
+        assert!(settings::SESSION_DURATION_RANGE.contains(&duration));
+    }
     Some(())
 }

@@ -36,6 +36,8 @@ use crate::response::{AdminResponse, map_propose_error};
 const FORM_CONTENT_TYPE: &[u8] = b"application/x-www-form-urlencoded";
 /// Maximum size of a request form including its policy, in bytes.
 const FORM_MAX: usize = 16 * 1024;
+/// The session duration if neither the request nor a setting specifies one.
+const DEFAULT_DURATION: Duration = Duration::from_secs(3600);
 const CONTENT_SHA256: HeaderName = HeaderName::from_static("x-amz-content-sha256");
 
 /// The authenticated caller of an STS request.
@@ -48,6 +50,8 @@ struct StsCaller {
     state: Arc<State>,
     /// The latest allowed expiry of the session.
     max_expiry: Option<Timestamp>,
+    /// The expiry of the OIDC token, which also ends a session of the default duration.
+    token_expiry: Option<Timestamp>,
 }
 
 /// HTTP handler for the STS API.
@@ -135,7 +139,8 @@ impl StsHandler {
         let query = parts.uri.query().unwrap_or_default();
         let form = Query::parse(&format!("{query}&{text}"))?;
         let request = StsRequest::parse(&form)?;
-        let duration = self.fixed_duration.unwrap_or(request.duration);
+        let explicit_duration = self.fixed_duration.or(request.duration);
+        let duration = explicit_duration.unwrap_or(DEFAULT_DURATION);
         let mut context = iam::base_conditions(&parts.headers, caller, now);
         context.set("sts:DurationSeconds", duration.as_secs().to_string());
         match (parts.extensions.get::<ExternalLogin>(), &request.auth) {
@@ -154,10 +159,11 @@ impl StsHandler {
         })?;
         Connection::of(parts)?.mark_authenticated();
         let name = Credential::random().map_err(|_| ErrorCode::InternalError)?;
-        let expiry = expiry_after(now, duration);
-        let expiry = authenticated
-            .max_expiry
-            .map_or(expiry, |max_expiry| max_expiry.min(expiry));
+        let token_expiry = authenticated
+            .token_expiry
+            .filter(|_| explicit_duration.is_none());
+        let limits = authenticated.max_expiry.into_iter().chain(token_expiry);
+        let expiry = limits.fold(expiry_after(now, duration), Timestamp::min);
         let since = authenticated
             .state
             .identities
@@ -205,6 +211,7 @@ impl StsHandler {
     ) -> Result<StsCaller, S3Error> {
         self.iam.check_staleness()?;
         let mut claims = BTreeMap::new();
+        let mut token_expiry = None;
         let (grant, owner, max_expiry) = match method {
             AuthMethod::Signature => {
                 let (owner, state) = self.verify_signature(parts, body, context, now).await?;
@@ -214,6 +221,7 @@ impl StsHandler {
                     claims: BTreeMap::new(),
                     state,
                     max_expiry: None,
+                    token_expiry: None,
                 });
             }
             AuthMethod::Oidc(credentials, grant) => {
@@ -222,6 +230,7 @@ impl StsHandler {
                     oidc::authenticate(&self.providers.oidc, credentials, &state.identities, now)
                         .await?;
                 claims = federated.claims;
+                token_expiry = Some(federated.token_expiry);
                 for (key, values) in &claims {
                     values.iter().for_each(|value| context.set(key, value));
                 }
@@ -261,6 +270,7 @@ impl StsHandler {
             claims,
             state: self.cluster_state.view(),
             max_expiry,
+            token_expiry,
         })
     }
 

@@ -40,6 +40,7 @@ use crate::providers::ROLE_ARN_PREFIX;
 pub(crate) struct OidcUser {
     pub(crate) owner: Owner,
     pub(crate) claims: BTreeMap<String, Vec<String>>,
+    pub(crate) token_expiry: Timestamp,
 }
 
 /// Returns the name of a federated user.
@@ -199,6 +200,7 @@ impl OidcProvider {
         Ok(OidcUser {
             owner: Owner::Federated(user_name(&self.config.name, &claims.sub), policies),
             claims: claims.condition_values(),
+            token_expiry: claims.expiry(),
         })
     }
 

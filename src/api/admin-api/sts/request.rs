@@ -11,8 +11,6 @@ use crate::providers::oidc::OidcCredentials;
 
 const POLICY_MAX: usize = 2048;
 const VERSION: &str = "2011-06-15";
-/// The session duration if the request has no `DurationSeconds`.
-const DEFAULT_DURATION_SECS: u64 = 3600;
 /// Parameters that every action accepts. Roles apply only to external providers.
 ///
 /// Other AWS parameters are rejected rather than ignored, because they would restrict the session
@@ -32,7 +30,7 @@ const COMMON_PARAMS: [&str; 8] = [
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct StsRequest {
     pub(crate) auth: AuthMethod,
-    pub(crate) duration: Duration,
+    pub(crate) duration: Option<Duration>,
     pub(crate) policy: Option<String>,
     pub(crate) revoke_type: Option<String>,
 }
@@ -102,6 +100,13 @@ fn invalid(reason: &str) -> S3Error {
     S3Error::new(ErrorCode::InvalidParameterValue, reason.to_owned())
 }
 
+fn parse_duration(seconds: &str) -> Result<Duration, S3Error> {
+    let duration = seconds.parse().ok().map(Duration::from_secs);
+    duration
+        .filter(|duration| SESSION_DURATION_RANGE.contains(duration))
+        .ok_or_else(|| invalid("DurationSeconds must be from 900 to 31536000."))
+}
+
 impl StsRequest {
     pub(crate) fn parse(form: &Query) -> Result<Self, S3Error> {
         let (auth, action_params) = AuthMethod::parse(form)?;
@@ -112,12 +117,10 @@ impl StsRequest {
         if let Some((name, _)) = form.pairs().find(|(name, _)| !is_known(name)) {
             return Err(S3Error::not_implemented(name));
         }
-        let secs = form.value("DurationSeconds").map(str::parse);
-        let secs = secs.unwrap_or(Ok(DEFAULT_DURATION_SECS)).ok();
-        let duration = secs.map(Duration::from_secs);
-        let duration = duration.filter(|duration| SESSION_DURATION_RANGE.contains(duration));
-        let duration =
-            duration.ok_or_else(|| invalid("DurationSeconds must be from 900 to 31536000."))?;
+        let duration = form
+            .value("DurationSeconds")
+            .map(parse_duration)
+            .transpose()?;
         let policy = form.value("Policy");
         if policy.is_some_and(|policy| policy.len() > POLICY_MAX) {
             return Err(invalid("Policy must not have more than 2048 characters."));
@@ -191,7 +194,7 @@ mod tests {
         let request = parse_with("&RoleArn=a&RoleSessionName=b&DurationSeconds=900").unwrap();
         assert_eq!(
             (request.duration, request.policy),
-            (Duration::from_secs(900), None)
+            (Some(Duration::from_secs(900)), None)
         );
     }
 

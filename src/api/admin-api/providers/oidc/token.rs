@@ -4,6 +4,7 @@
 //! claim validation reads the system clock, so this module parses tokens and validates claims.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use auth::JWT_CLAIMS;
 use aws_lc_rs::signature::{ECDSA_P521_SHA512_FIXED, UnparsedPublicKey};
@@ -191,6 +192,12 @@ impl<'a> Token<'a> {
 }
 
 impl Claims {
+    /// Returns when the token expires.
+    pub(super) fn expiry(&self) -> Timestamp {
+        let since_epoch = Duration::try_from_secs_f64(self.exp).unwrap_or(Duration::MAX);
+        Timestamp::from_millis(since_epoch.as_secs().saturating_mul(1000))
+    }
+
     /// Returns the claims that policies can use, by `jwt:` condition key.
     pub(super) fn condition_values(&self) -> BTreeMap<String, Vec<String>> {
         let text = |value: &Value| match value {
