@@ -90,10 +90,13 @@ class Node(Server):
         with ThreadPoolExecutor(4) as pool:
             return sum(pool.map(run, range(4)))
 
-    def create_keys(self):
-        assert_equal(self.key("list"), "", "master keys before any is created")
-        assert_equal(self.put(), MISSING, "error code of PUT before the master key is created")
-        self.key("create", "main")
+    def create_keys(self, is_new=True):
+        """Creates `main` and `other`. A new deployment must have created `main` at startup."""
+        if not is_new:
+            assert_equal(self.key("list"), "", "master keys before any is created")
+            assert_equal(self.put(), MISSING, "error code of PUT before the master key is created")
+            self.key("create", "main")
+        assert_equal(self.key("list"), "main", "master keys after the first is created")
         self.wait_working()
         self.assert_key_command_fails("KMS.AlreadyExistsException", "create", "main")
         self.assert_key_command_fails("name", "create", "../main")
@@ -108,6 +111,14 @@ class Node(Server):
         rotations = self.race("rotate", "main")
         assert rotations
         return rotations
+
+    def assert_unusable(self, name, expected, *secrets):
+        """Checks that the key causes a permanent error, which names the format and none of `secrets`."""
+        assert_equal(self.put(name), "KMS.InvalidKeyUsageException", f"error code of PUT with the key {name}")
+        code, output, error = self.mc.run("admin", "kms", "key", "status", "mycluster1", name)
+        assert code and expected in error, error
+        assert not any(secret in output.decode() + error for secret in secrets)
+        self.assert_not_logged(*secrets)
 
     def assert_not_logged(self, *secrets):
         assert_equal([secret for secret in secrets if secret in self.log.read_text()], [], "secrets in the log")

@@ -434,8 +434,7 @@ def cancelled_job(count):
     """Yields a job over `count` objects that was cancelled while waiting for the key server."""
     with Node(drives=1) as node, BlockingKes(node.tls) as kes:
         node.use(node.settings("MINIO_KMS_KES", kes.url, API_KEY=kes.api_key))
-        for key in ("main", "old"):
-            node.key("create", key)
+        node.key("create", "old")
         for number in range(count):
             put_under(node.s3, node.name, str(number), "old")
         kes.blocking = True

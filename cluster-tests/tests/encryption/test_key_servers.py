@@ -17,6 +17,7 @@ import pytest
 
 from harness import REGION, SECRET, assert_equal, assert_error, free_port, sign, wait_until
 from harness.certificates import issue_certificate, openssl
+from harness.cluster.lab import Lab
 from harness.encryption import (
     assert_start_fails,
     open_drives,
@@ -29,6 +30,9 @@ from harness.key_protocols import AwsAuthProxy, Azure, FakeService, Google, Kes,
 from harness.key_servers import Bao, Moto
 from harness.kms import MISSING, UNAVAILABLE, WRONG, Node
 
+# Valid Base64, but not of 32 bytes.
+FOREIGN_KEY = base64.b64encode(b"key material of another program").decode()
+
 
 def test_key_server_vault_transit_fails_closed_and_recovers():
     with Node(drives=1) as node, Bao(node.tls) as bao:
@@ -40,6 +44,8 @@ def test_key_server_vault_transit_fails_closed_and_recovers():
         )
         bao("POST", "transit/keys/made.by.hand", derived=True)
         assert_equal(node.put("made.by.hand"), None, "error code of PUT with a derived transit key")
+        bao("POST", "transit/keys/signing", type="ed25519")
+        node.assert_unusable("signing", "an encryption key")
         slow, path = http.client.HTTPConnection(node.address, timeout=60), f"/{node.name}/slow"
         params = {"content-length": "4", "x-amz-server-side-encryption": "AES256"}
         slow.request("PUT", path, headers=sign("PUT", node.address, path, "", params, b"slow"))
@@ -90,6 +96,9 @@ def test_key_server_vault_kv_keeps_all_versions_and_hands_over_to_transit():
         assert node.rotate_keys() <= bao("GET", "secret/data/sarsen/main")["data"]["data"]["keys"].count(","), (
             "a rotation was lost"
         )
+        for field in "keys", "another-field":
+            bao("POST", "secret/data/sarsen/foreign", data={field: FOREIGN_KEY})
+            node.assert_unusable("foreign", "field `keys`", FOREIGN_KEY)
         bao("POST", "auth/token/revoke", token=token)
         node.wait_failing(UNAVAILABLE, "permission denied")
         node.file("token", bao.token())
@@ -168,7 +177,8 @@ def test_key_server_responses_are_wiped_from_memory():
                 node.settings("SARSEN_KMS_VAULT", bao.url, ENGINE="kv,transit", TOKEN=bao.token()),
                 SARSEN_KMS_SOURCE=f"vault-{engine}",
             )
-            node.key("create", "main")
+            if engine == "transit":
+                node.key("create", "main")
             node.wait_working()
         node.stop()
         drive = open_drives(node)[0]
@@ -225,8 +235,8 @@ def test_key_server_aws_kms_policies_cover_every_identifier_of_a_key():
             ),
         )
         user, s3 = new_user(node, "not-theirs")
+        node.key("create", "theirs")
         for name, denied in (("main", False), ("theirs", True)):
-            node.key("create", name)
             key = moto.kms.describe_key(KeyId=f"alias/{name}")["KeyMetadata"]
             for spelling in (
                 name,
@@ -273,7 +283,11 @@ def test_key_server_aws_kms_hands_over_to_secrets_manager():
             SARSEN_KMS_SOURCE="aws-secrets",
             AWS_EC2_METADATA_SERVICE_ENDPOINT=proxy.url,
         )
-        node.create_keys()
+        node.create_keys(is_new=False)
+        moto.secrets.create_secret(Name="sarsen/text", SecretString=FOREIGN_KEY)
+        moto.secrets.create_secret(Name="sarsen/binary", SecretBinary=os.urandom(32))
+        for name in "text", "binary":
+            node.assert_unusable(name, "a secret string", FOREIGN_KEY)
         assert node.rotate_keys() <= moto.secrets.get_secret_value(SecretId="sarsen/main")["SecretString"].count(","), (
             "a rotation was lost"
         )
@@ -332,6 +346,8 @@ def test_key_server_google_secret_manager():
         google.keys["sarsen-half-made"] = []
         node.key("create", "half-made")
         node.key("status", "half-made")
+        google.keys["sarsen-foreign"] = [FOREIGN_KEY]
+        node.assert_unusable("foreign", "32 raw bytes", FOREIGN_KEY)
 
 
 def test_key_server_azure_key_vault():
@@ -345,9 +361,10 @@ def test_key_server_azure_key_vault():
         check_secret_store(
             node, azure, {**common, **secret}, {**common, "AZURE_POD_IDENTITY_AUTHORITY_HOST": azure.url}
         )
+        azure.keys["sarsen-foreign"] = {"1": FOREIGN_KEY}
+        node.assert_unusable("foreign", "32 bytes in Base64", FOREIGN_KEY)
         bad_responses = {
             "no valid /id": (200, "<html>"),
-            "no valid /value": (200, {"id": "1", "value": "c2hvcnQ="}),
             "HTTP 404": (404, "<html>"),
             "HTTP 307": (307, ""),
             "length limit": (200, " " * (5 << 20)),
@@ -387,6 +404,44 @@ def test_key_server_kes_is_configured_by_minio_variables():
         node.assert_not_logged(kes.api_key)
 
 
+def azure_variables(azure):
+    settings = {"ENDPOINT": azure.url, "KEY_NAME": "main", "CLIENT_ID": "my-app"}
+    variables = {f"SARSEN_KMS_AZURE_{name}": value for name, value in settings.items()}
+    return {**variables, "AZURE_POD_IDENTITY_AUTHORITY_HOST": azure.url}
+
+
+def test_startup_replaces_neither_a_disabled_nor_a_lost_default_key():
+    with Node(drives=1) as node, Azure() as azure:
+        versions = {"1": base64.b64encode(os.urandom(32)).decode()}
+        azure.keys, azure.disabled = {"sarsen-main": dict(versions)}, {"sarsen-main"}
+        node.use(azure_variables(azure))
+        assert azure.keys == {"sarsen-main": versions}
+        azure.disabled.clear()
+        node.wait_working()
+        azure.keys.clear()
+        node.clear_log()
+        node.stop()
+        node.start()
+        wait_until("the remedy is logged", lambda: "check the endpoint and prefix" in node.log.read_text())
+        # A copy of the drives may still need the key.
+        node.mc("rb", "--force", f"mycluster1/{node.name}")
+        node.use(node.variables)
+        assert not azure.keys
+
+
+@pytest.mark.slow
+def test_new_cluster_creates_one_default_key_before_it_is_ready():
+    """Key Vault has no conditional write, so each node that created the key would add a version."""
+    with Lab(nodes=3, drives=1) as lab, Azure() as azure:
+        for node in lab.nodes:
+            node.variables |= azure_variables(azure)
+        bucket = lab.start().front.bucket()
+        for node in lab.nodes:
+            node.s3.put_object(Bucket=bucket, Key="k", Body=b"x", ServerSideEncryption="AES256")
+            assert "default master key does not exist" not in node.log.read_text()
+        assert len(azure.keys["sarsen-main"]) == 1
+
+
 class FakeVault(FakeService):
     """Renews any token, and gives all other requests its `reply`."""
 
@@ -413,6 +468,8 @@ def test_key_server_outage_is_distinguished_from_a_missing_key():
             "aws-out": state("The key store is disconnected."),
         }.items():
             got[name] = node.put(name)
+        aws.forced = 400, {"__type": "InvalidKeyUsageException"}
+        node.assert_unusable("asymmetric", "a symmetric encryption key")
         node.use(node.settings("SARSEN_KMS_VAULT", vault.url, ENGINE="kv", TOKEN="a-vault-token"))
         for name, vault.reply in {
             "vault-gone": (404, {"errors": []}),

@@ -155,8 +155,7 @@ class RacingKes(Kes):
 def racing_rewrap(times):
     with Node(drives=1) as node, RacingKes(node) as kes:
         node.use(node.settings("MINIO_KMS_KES", kes.url, API_KEY=kes.api_key))
-        for name in ("main", "other"):
-            node.key("create", name)
+        node.key("create", "other")
         kes.races = times
         yield node, kes
 
@@ -252,7 +251,6 @@ def test_batch_jobs_rewrap_objects_that_use_an_aws_key_arn_or_alias():
             "SARSEN_KMS_AWS", proxy.url, REGION=REGION, ACCESS_KEY="static", SECRET_KEY="a-static-secret"
         )
         node.use(aws)
-        node.key("create", "main")
         names = ["alias/main", moto.kms.describe_key(KeyId="alias/main")["KeyMetadata"]["Arn"]]
         assert_equal(
             [node.put(name) for name in names], [None, None], "error codes of PUT with a key alias and a key ARN"

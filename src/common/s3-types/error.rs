@@ -89,6 +89,7 @@ codes! {
     InvalidURI BAD_REQUEST "Couldn't parse the specified URI."
     KMSAlreadyExists = "KMS.AlreadyExistsException" CONFLICT "A master key with this name already exists."
     KMSInvalidCiphertext = "KMS.InvalidCiphertextException" BAD_REQUEST "The master key with this name is not the one that encrypted the object."
+    KMSInvalidKeyUsage = "KMS.InvalidKeyUsageException" BAD_REQUEST "The master key has an unusable format."
     KMSNotFound = "KMS.NotFoundException" BAD_REQUEST "The specified master key does not exist."
     KeyTooLongError BAD_REQUEST "Your key is too long."
     MalformedACLError BAD_REQUEST "The ACL that you provided was not well formed or did not validate against our published schema."

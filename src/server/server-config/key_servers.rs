@@ -361,6 +361,23 @@ mod tests {
     }
 
     #[test]
+    fn ca_path_is_accepted_only_beside_capath() {
+        for vendor in ["VAULT", "AWS", "GCP", "AZURE", "KES"] {
+            let check = |names: &[&str]| {
+                let pair = |name| (format!("MINIO_KMS_{vendor}_{name}"), "/ca".to_owned());
+                let variables: BTreeMap<_, _> = names.iter().map(pair).collect();
+                Variables::new(&variables, Path::new("/none"))
+                    .unwrap()
+                    .check_names()
+            };
+            assert_eq!(check(&["CA_PATH", "CAPATH"]).unwrap().len(), 1);
+            let error = check(&["CA_PATH"]).unwrap_err().to_string();
+            assert!(error.contains(&format!("{vendor}_CAPATH?")), "{error}");
+            assert!(check(&["ENCLAVE", "CAPATH"]).is_err());
+        }
+    }
+
+    #[test]
     fn warns_about_plain_http_login_url() {
         for (authority, expected) in [("https://login", 0), ("http://login", 1)] {
             let variables = [

@@ -277,11 +277,7 @@ impl Variables {
                     warnings.push(format!("{name} is ignored: not implemented yet"));
                 }
                 Support::Rejected if self.is_unmounted(name, value) => {}
-                Support::Rejected => {
-                    let problem =
-                        "not implemented yet, and ignoring it would be unsafe: unset it to start";
-                    return Err(Error::setting(name, problem));
-                }
+                Support::Rejected => warnings.push(self.check_rejected(prefix, rest)?),
                 Support::Unknown => match suggest_name(rest).filter(|_| prefix == "SARSEN_") {
                     Some(known) => {
                         let problem = format!("no such setting; did you mean {prefix}{known}?");
@@ -292,6 +288,23 @@ impl Variables {
             }
         }
         Ok(warnings)
+    }
+
+    /// Fails on a variable that is unsafe to ignore. Returns a warning instead if it is another
+    /// spelling of one that is also set: MinIO deployments often have both `CA_PATH` and `CAPATH`.
+    fn check_rejected(&self, prefix: &str, rest: &str) -> Result<String, Error> {
+        let name = format!("{prefix}{rest}");
+        let known =
+            suggest_name(rest).filter(|known| known.replace('_', "") == rest.replace('_', ""));
+        let Some(known) = known else {
+            let problem = "not implemented yet, and ignoring it would be unsafe: unset it to start";
+            return Err(Error::setting(&name, problem));
+        };
+        let Some(used) = self.lookup(&known) else {
+            let problem = format!("no such setting; did you mean {prefix}{known}?");
+            return Err(Error::setting(&name, problem));
+        };
+        Ok(format!("{name} is ignored: {} applies", used.name))
     }
 
     /// Returns whether a `_FILE` variable names a secret that is not mounted. Container images

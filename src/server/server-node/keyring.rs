@@ -1,5 +1,7 @@
 //! Assembles this node's master key sources, and implements the built-in one.
 
+mod default_key;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,7 +28,7 @@ const KEY_SETUP_TIMEOUT: Duration = Duration::from_secs(2);
 const RANDOM_VERSION_TAG: u8 = 1;
 
 /// Opens the keyring. Fails any running re-wrap that assumes a different key configuration, before
-/// this node can write with its own.
+/// this node can write with its own. Creates the default master key of a new deployment.
 pub fn open_keyring<'a>(
     config: &'a Config,
     started: &'a StartedNode,
@@ -36,6 +38,7 @@ pub fn open_keyring<'a>(
         if !started.cluster_state.is_read_only() {
             reinstate_key_versions(&started.topology, &started.cluster_state).await;
             maintenance::fail_mismatched_rewraps(&started.cluster_state, &keyring).await;
+            default_key::create_if_new(started, keyring.source()).await;
         }
         Arc::new(keyring)
     })

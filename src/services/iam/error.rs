@@ -61,6 +61,10 @@ pub fn map_kms_error(error: kms::Error) -> S3Error {
         Error::NoSuchKey(key) => (ErrorCode::KMSNotFound, key),
         Error::KeyExists(key) => (ErrorCode::KMSAlreadyExists, key),
         Error::WrongKey(key) => (ErrorCode::KMSInvalidCiphertext, key),
+        Error::UnusableKey { name, expected } => {
+            let reason = format!("The master key has an unusable format. It must be {expected}.");
+            return S3Error::new(ErrorCode::KMSInvalidKeyUsage, reason).with_detail("KeyId", name);
+        }
         Error::Unsupported(_) => return S3Error::invalid_request(error.to_string()),
         Error::Unavailable(_) | Error::Denied(_) => {
             tracing::warn!(%error, "key server request failed");

@@ -18,6 +18,14 @@ pub enum Error {
     /// The master key of this name did not wrap this key, or not in this context.
     #[error("master key {0:?} does not decrypt this data key")]
     WrongKey(String),
+    /// The master key exists, but has a format or type that cannot wrap keys. Retries do not help.
+    #[error("master key {name:?} has an unusable format; it must be {expected}")]
+    UnusableKey {
+        /// The name of the master key.
+        name: String,
+        /// The format that this type of key server must hold.
+        expected: &'static str,
+    },
     /// The key source does not support the operation.
     #[error("not supported: {0}")]
     Unsupported(&'static str),

@@ -280,8 +280,9 @@ impl Keyring {
             Some(Error::NoSuchKey(_)) => tracing::error!(
                 source,
                 key,
-                "default master key does not exist; if it is new, create it with `sarsen admin \
-                 kms key create`"
+                "default master key does not exist or is disabled; check the endpoint and prefix, \
+                 and restore or enable the key. Only if no object uses it, run `sarsen admin kms \
+                 key create`"
             ),
             Some(error) => {
                 tracing::error!(source, key, %error, "failed to use the default master key")

@@ -50,7 +50,8 @@ impl Aws {
             // The secret is scheduled for deletion.
             "InvalidRequest" if action == "GetSecretValue" => Err(name.not_found()),
             "AlreadyExists" | "ResourceExists" => Err(name.already_exists()),
-            "InvalidCiphertext" | "IncorrectKey" | "InvalidKeyUsage" => Err(name.wrong_key()),
+            "InvalidCiphertext" | "IncorrectKey" => Err(name.wrong_key()),
+            "InvalidKeyUsage" => Err(name.unusable("a symmetric encryption key")),
             _ => response.check_status(),
         }
     }

@@ -17,6 +17,7 @@ use super::wrap::Key;
 use crate::Error;
 
 const API_VERSION: &str = "api-version=7.4";
+const KEY_FORMAT: &str = "a secret of 32 bytes in Base64";
 
 /// How to log in to Microsoft Entra ID.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -139,7 +140,9 @@ impl SecretStore for KeyVault {
         let version = response.check_status()?;
         Ok(Version {
             id: last_segment(version.text("/id")?).to_owned(),
-            key: version.key("/value")?,
+            key: version
+                .key("/value")
+                .map_err(|_| name.unusable(KEY_FORMAT))?,
         })
     }
 

@@ -22,6 +22,7 @@ use super::wrap::Key;
 use crate::Error;
 
 const ASSERTION_TTL_SECS: u64 = 3600;
+const KEY_FORMAT: &str = "a secret of exactly 32 raw bytes";
 
 /// How to log in to Google Cloud.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -165,7 +166,9 @@ impl SecretStore for SecretManager {
         let version = response.check_status()?;
         Ok(Version {
             id: last_segment(version.text("/name")?).to_owned(),
-            key: version.key("/payload/data")?,
+            key: version
+                .key("/payload/data")
+                .map_err(|_| name.unusable(KEY_FORMAT))?,
         })
     }
 

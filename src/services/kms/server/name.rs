@@ -31,6 +31,11 @@ impl<'a> KeyName<'a> {
         Error::KeyExists(self.0.to_owned())
     }
 
+    pub(super) fn unusable(self, expected: &'static str) -> Error {
+        let name = self.0.to_owned();
+        Error::UnusableKey { name, expected }
+    }
+
     pub(super) fn wrong_key(self) -> Error {
         Error::WrongKey(self.0.to_owned())
     }

@@ -90,12 +90,9 @@ fn is_valid_version_id(text: &str) -> bool {
 pub(super) struct History<'a>(&'a str);
 
 impl<'a> History<'a> {
-    pub(super) fn parse(text: &'a str) -> Result<Self, Error> {
-        if text.split(',').all(|key| Key::from_base64(key).is_some()) {
-            Ok(Self(text))
-        } else {
-            Err(malformed("master key"))
-        }
+    pub(super) fn parse(text: &'a str) -> Option<Self> {
+        let is_valid = text.split(',').all(|key| Key::from_base64(key).is_some());
+        is_valid.then_some(Self(text))
     }
 
     pub(super) fn newest(&self) -> usize {

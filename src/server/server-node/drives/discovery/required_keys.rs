@@ -211,6 +211,11 @@ impl Topology {
         }
     }
 
+    /// Returns whether this node's drives record the use of a static key or a key server.
+    pub(crate) fn has_used_master_keys(&self) -> bool {
+        !self.required_keys.lock().used.is_empty()
+    }
+
     /// Returns every built-in key version that this node has read from its drives or written there.
     pub(crate) fn persisted_key_versions(&self) -> KeyVersions {
         self.required_keys.lock().versions.clone()

@@ -13,6 +13,8 @@ use crate::server::session::TokenCache;
 use crate::server::transport::Transport;
 use crate::server::wrap::Key;
 
+const KEY_FORMAT: &str = "a secret string of 32 bytes in Base64 per version, separated by commas";
+
 pub(in crate::server) struct SecretsManager {
     aws: Aws,
     prefix: String,
@@ -44,7 +46,7 @@ impl SecretsManager {
 impl SecretStore for SecretsManager {
     async fn read(&self, name: KeyName<'_>, id: Option<&str>) -> Result<Version, Error> {
         let secret = self.fetch(name).await?;
-        History::parse(secret.text("/SecretString")?)?.version(id)
+        parse_history(name, &secret)?.version(id)
     }
 
     async fn insert(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
@@ -58,7 +60,7 @@ impl SecretStore for SecretsManager {
 
     async fn append(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let secret = self.fetch(name).await?;
-        let history = History::parse(secret.text("/SecretString")?)?;
+        let history = parse_history(name, &secret)?;
         let body = json!({
             "SecretId": self.secret_id(name),
             "SecretString": history.with_version(key).as_str(),
@@ -90,6 +92,14 @@ impl SecretStore for SecretsManager {
             }
         }
     }
+}
+
+fn parse_history<'a>(name: KeyName<'_>, secret: &'a Response) -> Result<History<'a>, Error> {
+    // A response without an ARN is not a secret at all, but for example a proxy's error page.
+    secret.text("/ARN")?;
+    let text = secret.optional_text("/SecretString");
+    text.and_then(History::parse)
+        .ok_or_else(|| name.unusable(KEY_FORMAT))
 }
 
 /// Returns the idempotency token of a version. The service rejects a different value with the same

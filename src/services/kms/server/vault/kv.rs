@@ -12,7 +12,8 @@ use crate::server::secret_store::{History, SecretStore, Version};
 use crate::server::transport::Transport;
 use crate::server::wrap::Key;
 
-const KEYS_FIELD: &str = "/data/data/keys";
+const KEY_FORMAT: &str =
+    "a secret whose field `keys` has 32 bytes in Base64 per version, separated by commas";
 
 pub(in crate::server) struct Kv {
     vault: Vault,
@@ -62,7 +63,7 @@ impl Kv {
 impl SecretStore for Kv {
     async fn read(&self, name: KeyName<'_>, id: Option<&str>) -> Result<Version, Error> {
         let (secret, _) = self.fetch(name).await?;
-        History::parse(secret.text(KEYS_FIELD)?)?.version(id)
+        parse_history(name, &secret)?.version(id)
     }
 
     async fn insert(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
@@ -71,11 +72,17 @@ impl SecretStore for Kv {
 
     async fn append(&self, name: KeyName<'_>, key: &Key) -> Result<(), Error> {
         let (secret, revision) = self.fetch(name).await?;
-        let keys = History::parse(secret.text(KEYS_FIELD)?)?.with_version(key);
+        let keys = parse_history(name, &secret)?.with_version(key);
         self.replace(name, revision, &keys).await
     }
 
     async fn names(&self) -> Result<Vec<String>, Error> {
         self.vault.list(&format!("metadata/{}", self.folder)).await
     }
+}
+
+fn parse_history<'a>(name: KeyName<'_>, secret: &'a Response) -> Result<History<'a>, Error> {
+    let text = secret.optional_text("/data/data/keys");
+    text.and_then(History::parse)
+        .ok_or_else(|| name.unusable(KEY_FORMAT))
 }

@@ -33,6 +33,9 @@ impl Transit {
             400 if has("authentication failed") || has("invalid ciphertext") => {
                 Err(name.wrong_key())
             }
+            400 | 500 if has("not supported for key type") => {
+                Err(name.unusable("an encryption key, such as aes256-gcm96"))
+            }
             _ => response.check_status(),
         }
     }
