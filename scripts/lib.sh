@@ -35,20 +35,25 @@ require_build_tools() {
     require 'cc --version && make --version && test -e /usr/include/stdlib.h' gcc make libc6-dev
 }
 
-# Installs pytest, ruff, the S3 clients and Playwright into .venv.
-require_test_tools() {
-    local pins=cluster-tests/requirements.txt python
-    require 'curl --version' curl ca-certificates
-    require 'openssl version' openssl
-    if cmp -s "$pins" .venv/installed.txt; then return; fi
+# Creates a Python environment with exactly the pinned packages, unless it is current.
+require_venv() { # DIRECTORY PINS
+    local venv=$1 pins=$2 python
+    if cmp -s "$pins" "$venv/installed.txt"; then return; fi
     # Debian's interpreter is built with PGO and is a third faster than a pyenv build.
     python=$(PATH=/usr/bin command -v python3.11 || echo python3)
     require "$python -m ensurepip --version && $python -c 'import tomllib'" python3 python3-venv
-    log "installing pytest and S3 clients into .venv"
-    "$python" -m venv --clear .venv
-    .venv/bin/pip install --quiet --retries 10 --no-deps --no-compile -r "$pins"
-    .venv/bin/pip check
-    cp "$pins" .venv/installed.txt
+    log "installing $pins into $venv"
+    "$python" -m venv --clear "$venv"
+    "$venv/bin/pip" install --quiet --retries 10 --no-deps --no-compile -r "$pins"
+    "$venv/bin/pip" check
+    cp "$pins" "$venv/installed.txt"
+}
+
+# Installs pytest, ruff, the S3 clients and Playwright into .venv.
+require_test_tools() {
+    require 'curl --version' curl ca-certificates
+    require 'openssl version' openssl
+    require_venv .venv cluster-tests/requirements.txt
 }
 
 require_disk_tools() {

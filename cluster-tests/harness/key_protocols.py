@@ -2,7 +2,7 @@
 
 These are NOT the vendors' programs. Each method cites the API reference that it imitates, so they
 only show that Sarsen matches our reading of the protocols. They verify signatures and return one
-item per list page.
+item per list page. tests/keyservers checks Azure and KES with the vendors' clients.
 """
 
 import base64
@@ -40,7 +40,7 @@ def b64(data):
 class Handler(http.server.BaseHTTPRequestHandler):
     def serve(self):
         path, _, query = self.path.partition("?")
-        body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        body = self.read_body()
         is_form = self.headers.get_content_type() == "application/x-www-form-urlencoded"
         request = types.SimpleNamespace(
             line=f"{self.command} {path}",
@@ -55,10 +55,24 @@ class Handler(http.server.BaseHTTPRequestHandler):
         data = (response if isinstance(response, str) else json.dumps(response)).encode()
         self.send_response(status)
         self.send_header("content-length", len(data))
+        if not isinstance(response, str):
+            self.send_header("content-type", "application/json")
+        if status == 401:
+            self.send_header("www-authenticate", self.server.challenge)
         self.end_headers()
         self.wfile.write(data)
 
     do_GET = do_POST = do_PUT = serve
+
+    def read_body(self):
+        if self.headers["transfer-encoding"] != "chunked":
+            return self.rfile.read(int(self.headers.get("content-length", 0)))
+        body = b""
+        while size := int(self.rfile.readline(), 16):
+            body += self.rfile.read(size)
+            self.rfile.readline()
+        self.rfile.readline()
+        return body
 
     def log_message(self, *_):
         pass
@@ -68,6 +82,7 @@ class FakeService(http.server.ThreadingHTTPServer):
     """`respond` returns the status and body for a request, unless `forced` overrides it."""
 
     request_queue_size = 64
+    challenge = "Bearer"
 
     def __init__(self, scheme="http"):
         super().__init__(("127.0.0.1", 0), Handler)
@@ -261,7 +276,7 @@ class Kes(FakeService):
         if self.identity(request.connection.get_peer_certificate(as_cryptography=True)) not in self.identities:
             return 403, {"message": "not authorized: insufficient permissions"}
         # List Keys: a line of JSON for each, with its name; newer servers have one list of names.
-        if request.line == "GET /v1/key/list/*":
+        if request.line in ("GET /v1/key/list/*", "GET /v1/key/list"):
             if self.lists_names:
                 return 200, {"names": list(self.keys)}
             return 200, "".join(json.dumps({"name": name}) + "\n" for name in self.keys)

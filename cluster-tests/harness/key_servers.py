@@ -31,11 +31,11 @@ class ServerProcess:
     def __exit__(self, *_):
         self.kill()
 
-    def run(self, name, *arguments):
+    def run(self, name, *arguments, directory=TOOLS):
         self.log = self.home / f"{name}.log"
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                [TOOLS / name, *arguments], stdout=log, stderr=log, env={"HOME": str(self.home)}
+                [directory / name, *arguments], stdout=log, stderr=log, env={"HOME": str(self.home)}
             )
 
     def responds(self, path):

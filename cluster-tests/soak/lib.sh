@@ -58,6 +58,11 @@ require_kubernetes() {
     echo "${packages[*]}" > "$KUBERNETES_TOOLS/installed.txt"
 }
 
+require_key_server_peers() {
+    require_venv .tools/keyservers cluster-tests/fixtures/keyservers-requirements.txt
+    export KEY_SERVER_PEERS=$PWD/.tools/keyservers/bin
+}
+
 # Prints COUNT, or a twentieth of it with --quick.
 scale() { echo $((($1 + divisor - 1) / divisor)); } # COUNT
 shard() { pytest -n "$workers" --shard "$part/$((parts * divisor))" "$@"; }
