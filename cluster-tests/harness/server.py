@@ -36,6 +36,8 @@ from harness.signing import sign
 class Server:
     """A server process with drives in a temporary directory. `pools` gives the drive count of each pool."""
 
+    host = "127.0.0.1"
+
     def __init__(self, drives=4, flags=(), variables=None, pools=(), files=None):
         drives = 0 if pools else drives
         self.flags, self.variables = flags, variables or {}
@@ -106,7 +108,7 @@ class Server:
 
     @property
     def address(self):
-        return f"127.0.0.1:{self.port}"
+        return f"{self.host}:{self.port}"
 
     @property
     def endpoint(self):
@@ -212,7 +214,7 @@ class Server:
 
     def raw_request(self, method, target, payload=None, headers=None):
         """Sends a request without signing it. Returns the status, headers and body."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)
+        connection = http.client.HTTPConnection(self.host, self.port, timeout=30)
         try:
             connection.request(method, target, payload, headers or {})
             response = connection.getresponse()

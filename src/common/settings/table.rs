@@ -264,7 +264,7 @@ table! {
 
     pub mod console = Startup("", "the web console") {
         /// Same as `--console-address`.
-        CONSOLE_ADDRESS: String = text(), unset("off");
+        CONSOLE_ADDRESS: String = text(), unset("the S3 host, with port 9001 or a free port");
         /// `off` disables the console, even if it has an address.
         BROWSER: bool = switch(), default("on");
         /// Redirect a browser that opens the root of the S3 API to the console.

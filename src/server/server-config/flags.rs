@@ -147,7 +147,8 @@ pub(crate) struct ServerFlags {
     /// Listen address: HOST:PORT, or :PORT for all interfaces. The default is :9000.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) address: Option<String>,
-    /// Listen address of the web console, such as :9001. Without it, the console is off.
+    /// Listen address of the web console. The default is the host of --address, with port 9001 if
+    /// the S3 port is 9000, or else a free port. SARSEN_BROWSER=off disables the console.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) console_address: Option<String>,
     /// "auto" generates a CA and a server certificate if there are none.

@@ -204,9 +204,11 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
     let address = address(flags, vars)?;
     let configured = &flags.server.drives;
     let drives = drives::read(vars, configured, address.port, &tls, &mut warnings)?;
+    let console_flag = flags.server.console_address.as_deref();
+    let console_default = web_console::default_address(&address, &drives.nodes);
     Ok(Config {
         address,
-        console: web_console::read(vars, flags.server.console_address.as_deref(), dev)?,
+        console: web_console::read(vars, console_flag, console_default, dev)?,
         tls,
         pools: drives.pools,
         allow_weaker_pool: flags.server.allow_weaker_pool || vars.get(&pools::ALLOW_WEAKER_POOL)?,

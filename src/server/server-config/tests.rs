@@ -43,6 +43,27 @@ fn rejects_invalid_flags() {
 }
 
 #[test]
+fn default_console_shares_the_s3_host_and_avoids_ports_of_other_servers() {
+    let root = [
+        ("SARSEN_ROOT_USER", "operator"),
+        ("SARSEN_ROOT_PASSWORD", "a-long-secret"),
+    ];
+    for (arguments, expected) in [
+        ("/d", ":9001"),
+        ("--address [::1]:9000 /d", "[::1]:9001"),
+        ("--address 127.0.0.1:9100 /d", "127.0.0.1:0"),
+        ("http://node{1...4}/d", ":9001"),
+        ("http://node:9000/a http://node:9001/b", ":0"),
+    ] {
+        let console = read(&format!("server {arguments}"), &root).unwrap().console;
+        assert_eq!(console.address, Address::parse(expected), "{arguments}");
+        assert!(!console.is_address_explicit);
+    }
+    let config = read("server /d", &[("MINIO_BROWSER", "off")]).unwrap();
+    assert_eq!(config.console.address, None);
+}
+
+#[test]
 fn accepts_minio_style_arguments() {
     let variables = [
         ("MINIO_DOMAIN", "S3.example.org:9000"),

@@ -7,14 +7,21 @@ use http::Uri;
 use settings::table::{console, general};
 
 use crate::error::Error;
+use crate::nodes::NodeAddress;
 use crate::values::Address;
 use crate::variables::{Variable, Variables};
+
+/// The only S3 port whose console has a fixed default port.
+const STANDARD_S3_PORT: u16 = 9000;
+const STANDARD_CONSOLE_PORT: u16 = 9001;
 
 /// Configuration of the web console.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsoleConfig {
     /// The listen address; `None` if this node does not serve the console.
     pub address: Option<Address>,
+    /// Whether the operator chose `address`. Otherwise a free port may replace it.
+    pub is_address_explicit: bool,
     /// The URL at which browsers reach the console. It ends with a slash.
     pub public_url: Option<Uri>,
     /// The URL at which clients reach the S3 API. It ends with a slash.
@@ -35,10 +42,28 @@ impl ConsoleConfig {
     }
 }
 
+/// Returns the default address of the console, which is on the same interfaces as the S3 API.
+///
+/// With a non-standard S3 port the system chooses the port, because servers that share a host often
+/// have consecutive S3 ports.
+pub(crate) fn default_address(s3: &Address, nodes: &[NodeAddress]) -> Address {
+    let is_reserved = nodes.iter().any(|node| node.port == STANDARD_CONSOLE_PORT);
+    let is_standard = s3.port == STANDARD_S3_PORT && !is_reserved;
+    Address {
+        host: s3.host.clone(),
+        port: if is_standard {
+            STANDARD_CONSOLE_PORT
+        } else {
+            0
+        },
+    }
+}
+
 /// Reads the configuration. `flag` is the value of `--console-address`.
 pub(crate) fn read(
     vars: &Variables,
     flag: Option<&str>,
+    default_address: Address,
     dev: bool,
 ) -> Result<ConsoleConfig, Error> {
     let flag = flag.map(|value| Variable::new("--console-address", value));
@@ -50,7 +75,8 @@ pub(crate) fn read(
     };
     let is_enabled = vars.get(&console::BROWSER)?;
     Ok(ConsoleConfig {
-        address: address.transpose()?.filter(|_| is_enabled),
+        is_address_explicit: address.is_some(),
+        address: is_enabled.then_some(address.transpose()?.unwrap_or(default_address)),
         public_url: vars.optional(&console::BROWSER_REDIRECT_URL)?,
         server_url: vars.optional(&console::SERVER_URL)?,
         redirects_browsers: vars.get(&console::BROWSER_REDIRECT)?,
@@ -69,7 +95,7 @@ mod tests {
     fn read_with(name: &str, value: &str) -> Result<ConsoleConfig, Error> {
         let variables = BTreeMap::from([(format!("MINIO_{name}"), value.to_owned())]);
         let vars = Variables::new(&variables, Path::new("/nowhere")).unwrap();
-        read(&vars, Some(":9001"), false)
+        read(&vars, Some(":9001"), Address::parse(":0").unwrap(), false)
     }
 
     #[test]

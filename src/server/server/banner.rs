@@ -151,15 +151,16 @@ fn next_steps(text: &mut String, info: &BannerInfo) {
         .next()
         .unwrap_or_default();
     let trust = match &info.transport {
-        ClientTransport::GeneratedCa(path) => format!(" --ca-bundle {}", path.display()),
+        ClientTransport::GeneratedCa(path) => {
+            format!("  install -Dt ~/.mc/certs/CAs {}\n", path.display())
+        }
         ClientTransport::Http | ClientTransport::Https => String::new(),
     };
     let user = &info.root_user;
-    let aws = format!("aws --endpoint-url {endpoint}{trust}");
     write!(
         text,
-        "\nTry it:\n  export AWS_ACCESS_KEY_ID={user} AWS_SECRET_ACCESS_KEY=<the root password>\n  \
-         {aws} s3 mb s3://first-bucket\n  {aws} s3 cp <some file> s3://first-bucket/\n"
+        "\nTry it:\n{trust}  sarsen alias set mystore {endpoint} {user}\n  \
+         sarsen mb mystore/first-bucket\n  sarsen cp FILE mystore/first-bucket/\n"
     )
     .expect("writing to a String cannot fail");
 }
@@ -201,7 +202,7 @@ mod tests {
         BannerInfo {
             release_build: true,
             listening: vec!["[::]:9000".parse().unwrap()],
-            console: Vec::new(),
+            console: vec!["127.0.0.1:9001".parse().unwrap()],
             interfaces: ["10.0.0.5", "::1", "127.0.0.1"]
                 .map(|ip| ip.parse().unwrap())
                 .to_vec(),
@@ -228,6 +229,7 @@ mod tests {
 Sarsen        0.1.0
 Build         release
 S3 API        http://127.0.0.1:9000  http://10.0.0.5:9000  http://[::1]:9000
+Console       http://127.0.0.1:9001
 Drives        4 of 4 online, 1 set
 Reads         2 drives or 0 nodes may fail
 Writes        1 drive or 0 nodes may fail
@@ -236,9 +238,9 @@ Secret        in /state/cluster-secret
 Root user     ann
 
 Try it:
-  export AWS_ACCESS_KEY_ID=ann AWS_SECRET_ACCESS_KEY=<the root password>
-  aws --endpoint-url http://127.0.0.1:9000 s3 mb s3://first-bucket
-  aws --endpoint-url http://127.0.0.1:9000 s3 cp <some file> s3://first-bucket/
+  sarsen alias set mystore http://127.0.0.1:9000 ann
+  sarsen mb mystore/first-bucket
+  sarsen cp FILE mystore/first-bucket/
 ";
         assert_eq!(render(Banner::Full, &sample_info()), expected);
         assert!(transport_warning(&ClientTransport::Http).is_some());
@@ -277,7 +279,7 @@ Try it:
             "{text}"
         );
         assert!(
-            text.contains("--ca-bundle /c/sarsen-ca.crt s3 mb"),
+            text.contains("~/.mc/certs/CAs /c/sarsen-ca.crt\n  sarsen alias set"),
             "{text}"
         );
     }

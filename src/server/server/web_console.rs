@@ -17,7 +17,7 @@ use http_body_util::BodyExt;
 use iam::IncomingBody;
 use parking_lot::Mutex;
 use server_admin::update::Process;
-use server_config::Config;
+use server_config::{Address, Config};
 use server_host::certs::trust::client_config;
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, HttpServer, Service};
@@ -25,12 +25,15 @@ use server_node::local_node::LocalNode;
 use server_node::reloadable::effective_config;
 use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::startup_gate::StartupGate;
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use types::Timestamp;
 
 /// The browser application, as listed by `build.rs`.
 const ASSETS: AssetPack = include!(concat!(env!("OUT_DIR"), "/console_assets.rs"));
+/// The name under which a restart hands over the console's sockets.
+const SOCKET_PURPOSE: &str = "console";
 /// The region to sign for if the server accepts any.
 const DEFAULT_REGION: &str = "us-east-1";
 /// How often to check that a session signing key exists.
@@ -44,7 +47,7 @@ pub(crate) struct ConsoleListener {
 }
 
 impl ConsoleListener {
-    /// Starts listening, if configured, with the TLS settings and limits of `server`.
+    /// Starts listening, unless disabled, with the TLS settings and limits of `server`.
     pub(crate) async fn start(
         config: &Config,
         process: &Process,
@@ -56,8 +59,7 @@ impl ConsoleListener {
             gate: StartupGate::new(process.is_restarted(), log),
             addresses: Vec::new(),
         };
-        if let Some(address) = &config.console.address {
-            let listeners = process.listen("console", address).await?;
+        if let Some(listeners) = listen(config, process).await? {
             console.addresses = listeners
                 .iter()
                 .flat_map(|listener| listener.local_addr())
@@ -97,6 +99,65 @@ impl ConsoleListener {
             self.gate.open(Console::new(options, backend));
         }
         BrowserSupport::new(api, config.console.clone(), port)
+    }
+}
+
+/// Binds the console's port, or returns `None` if there is no console.
+///
+/// # Errors
+///
+/// Fails only on an address that the operator chose. A default console must not stop the S3 API.
+async fn listen(config: &Config, process: &Process) -> io::Result<Option<Vec<TcpListener>>> {
+    let Some(address) = &config.console.address else {
+        return Ok(None);
+    };
+    if config.console.is_address_explicit {
+        return process.listen(SOCKET_PURPOSE, address).await.map(Some);
+    }
+    if ASSETS.is_empty() && config.console.assets_dir.is_none() {
+        tracing::info!("this binary has no web console; run scripts/console and build it again");
+        return Ok(None);
+    }
+    let listeners = listen_with_fallback(config, process, address).await;
+    if let Err(error) = &listeners {
+        tracing::warn!(%error, "failed to start the web console; set --console-address");
+    }
+    Ok(listeners.ok())
+}
+
+/// Binds `preferred`, or else a free port on its host. An in-place restart keeps either port.
+async fn listen_with_fallback(
+    config: &Config,
+    process: &Process,
+    preferred: &Address,
+) -> io::Result<Vec<TcpListener>> {
+    let any_port = Address {
+        host: preferred.host.clone(),
+        port: 0,
+    };
+    if *preferred != any_port && !process.has_inherited(SOCKET_PURPOSE, &any_port) {
+        match process.listen(SOCKET_PURPOSE, preferred).await {
+            Ok(listeners) => return Ok(listeners),
+            Err(error) => tracing::warn!(
+                %error,
+                "the web console falls back to a free port; set --console-address to choose one"
+            ),
+        }
+    }
+    // The system may pick the port of a peer that has not started. Holding it forces another pick.
+    let mut held = Vec::new();
+    loop {
+        let listeners = process.listen(SOCKET_PURPOSE, &any_port).await?;
+        let is_peer_port =
+            |bound: SocketAddr| config.nodes.values().any(|node| node.port == bound.port());
+        if !listeners
+            .iter()
+            .flat_map(TcpListener::local_addr)
+            .any(is_peer_port)
+        {
+            return Ok(listeners);
+        }
+        held.push(listeners);
     }
 }
 

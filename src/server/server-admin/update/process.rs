@@ -188,7 +188,7 @@ impl Process {
         address: &'a Address,
     ) -> BoxFuture<'a, io::Result<Vec<tokio::net::TcpListener>>> {
         Box::pin(async move {
-            let configured = format!("{}:{}", address.host, address.port);
+            let configured = socket_key(address);
             let inherited = self.inherited.lock().remove(purpose);
             let sockets = match inherited.filter(|(address, _)| *address == configured) {
                 Some((_, sockets)) => sockets,
@@ -211,6 +211,14 @@ impl Process {
                 .insert(purpose.to_owned(), (configured, sockets));
             listeners
         })
+    }
+
+    /// Returns whether [`Self::listen`] would return inherited sockets.
+    pub fn has_inherited(&self, purpose: &str, address: &Address) -> bool {
+        let inherited = self.inherited.lock();
+        inherited
+            .get(purpose)
+            .is_some_and(|(bound, _)| *bound == socket_key(address))
     }
 
     /// Closes the inherited sockets that [`Self::listen`] has not claimed.
@@ -278,6 +286,11 @@ impl Process {
         command.env(HANDOVER_VARIABLE, serde_json::to_string(&handover)?);
         Ok(command)
     }
+}
+
+/// Formats a configured address as [`Sockets`] stores it.
+fn socket_key(address: &Address) -> String {
+    format!("{}:{}", address.host, address.port)
 }
 
 /// Returns a command that runs `binary` with the arguments of this process and `--check`.
