@@ -61,14 +61,16 @@ impl Rules {
         let user =
             user.filter(|user| user.enabled && user.secret_key != SecretKeyState::Placeholder)?;
         let groups = user.groups.iter().filter_map(|name| self.groups.get(name));
-        let inherited = groups
-            .filter(|group| group.enabled)
-            .flat_map(|group| &group.policies);
-        let names = user.policies.iter().chain(inherited);
+        let inherited = groups.map(|group| (&group.policies, group.enabled));
         let mut all = Statements::default();
-        for policy in names.filter_map(|name| self.policies.get(name)) {
-            all.allow.extend(policy.allow.iter().cloned());
-            all.deny.extend(policy.deny.iter().cloned());
+        for (names, is_enabled) in inherited.chain([(&user.policies, true)]) {
+            for policy in names.iter().filter_map(|name| self.policies.get(name)) {
+                // The `Deny` statements of a disabled group stay in force.
+                all.deny.extend(policy.deny.iter().cloned());
+                if is_enabled {
+                    all.allow.extend(policy.allow.iter().cloned());
+                }
+            }
         }
         Some(all)
     }

@@ -71,7 +71,10 @@ fn deny_is_attached_first_and_detached_last() {
         "remove user `ann` from group `one`",
         "remove user `ann` from group `deny`",
     ];
-    assert_eq!(describe(text, &deployment("deny,one")).unwrap(), expected);
+    let mut current = deployment("deny,one");
+    assert_eq!(describe(text, &current).unwrap(), expected);
+    current.groups.get_mut("deny").unwrap().enabled = false;
+    assert_eq!(describe(text, &current).unwrap(), expected);
 }
 
 #[test]
