@@ -103,14 +103,15 @@ def test_rejected_file_changes_nothing(server, tmp_path):
 
 
 def test_only_a_caller_who_could_set_a_secret_key_can_check_it(server):
-    def check(name, code, secret=PASSWORD, **caller):
-        body = json.dumps([{"accessKey": name, "secretKey": key} for key in (SECRET, PASSWORD)]).encode()
+    def check(name, code, secret=PASSWORD, keys=(SECRET, PASSWORD), **caller):
+        body = json.dumps([{"accessKey": name, "secretKey": key} for key in keys]).encode()
         return admin_request(
             server, "POST", "check-secret-keys", encrypt(body, secret), code=code, secret=secret, **caller
         )
 
     name, _ = new_user(server, "readwrite")
     assert check(name, 200) == [True, False]
+    check(name, 400, keys=("first-guess", "second-guess", SECRET))
     check(name, 403, user=name, secret=SECRET)
     check(name, 403, **assume(server))
     check(USER, 403)

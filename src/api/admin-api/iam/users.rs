@@ -154,11 +154,17 @@ fn check_not_service_account(name: &str, ctx: &AdminContext) -> Result<(), S3Err
 
 /// Reports whether users have the given secret keys.
 ///
-/// Fails for any credential that the caller could not set with `add-user`, so that it is of no use
-/// for guessing passwords.
+/// Fails for any credential that the caller could not set with `add-user`. Even that caller must
+/// not learn a password by sending a dictionary, so each user may appear only twice.
 pub(crate) async fn check_secret_keys(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     delegation::check_may_grant(ctx)?;
     let candidates: Vec<SecretKeyCandidate> = ctx.decrypt_json_body().await?;
+    let mut names = Vec::from_iter(candidates.iter().map(|entry| &entry.access_key));
+    names.sort_unstable();
+    if names.chunk_by(PartialEq::eq).any(|same| same.len() > 2) {
+        let message = "At most two secret keys can be checked for each user.";
+        return Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message));
+    }
     let mut matches = Vec::new();
     for SecretKeyCandidate {
         access_key,
