@@ -7,9 +7,8 @@ import socket
 import pytest
 import requests
 
-from harness import Server, wait_until
+from harness import START_SECONDS, Server, wait_until
 from harness.cli import client
-from harness.encryption import assert_start_fails
 
 
 def standard_server(**options):
@@ -50,7 +49,8 @@ def test_taken_default_port_is_replaced_by_one_that_survives_a_restart():
         server.stop()
         server.flags = ["--console-address", f"{server.host}:9001"]
         with socket.create_server((server.host, 9001)):
-            assert_start_fails(server, "in use")
+            server.spawn()
+            assert server.process.wait(START_SECONDS) != 0 and "in use" in server.log.read_text()
 
 
 def test_next_port_stays_free_with_another_s3_port():
