@@ -382,6 +382,7 @@ def test_rpm_installs_updates_itself_reverts_a_crash_and_keeps_data_on_removal(d
 
 @pytest.mark.root
 @pytest.mark.next_release
+@pytest.mark.timeout(1800)
 def test_packaged_cluster_updates_reboots_replaces_a_node_rolls_back_and_finalizes(tmp_path):
     old, new = version_of(BINARY), version_of(next_binary())
     with contextlib.ExitStack() as stack:
