@@ -5,6 +5,7 @@ The tests of the other faults check their findings with `wait_for_findings`, or 
 
 import json
 import os
+import time
 
 import pytest
 
@@ -12,10 +13,14 @@ from harness import PASSWORD, USER, Server, free_port, wait_until
 from harness.admin_api import admin_request
 from harness.advisor import findings, wait_for_findings
 from harness.cli import ALIAS, Client, client
+from harness.cluster.clocks import Clock
 from harness.cluster.lab import Lab
 from harness.healing import PUBLIC_METRICS
 from harness.iam import SECRET, new_policy, new_user, statement
-from harness.mounts import server_with_disks
+from harness.mounts import run, server_with_disks
+from harness.replication import add_rule
+from harness.settings import FIXTURES
+from harness.tls import EXPIRY, TlsServer, install_certificate
 
 
 def doctor(mc, alias=ALIAS):
@@ -98,6 +103,51 @@ def test_cluster_state_near_its_limit_is_reported():
     with Server(1, variables={"SARSEN_LIMITS_STATE_SIZE": "64KiB"}) as server:
         while "cluster-state-filling" not in findings(server):
             new_policy(server, statement("Allow", ["s3:GetObject"], *(f"bucket/{n:0100}" for n in range(50))))
+
+
+@pytest.mark.slow
+def test_replication_lag_is_reported():
+    source = Server(1)
+    clock = Clock(source)
+    # Each offset is within the skew that signatures allow.
+    clock.set(-600)
+    with source, Server(1) as target:
+        bucket, replica = source.bucket(), target.bucket()
+        for server, name in (source, bucket), (target, replica):
+            client(server)("version", "enable", f"{ALIAS}/{name}")
+        add_rule(source, bucket, target, replica)
+        target.kill()
+        source.client().put_object(Bucket=bucket, Key="key")
+        assert "replication-lagging" not in findings(source)
+        clock.set(600)
+        wait_for_findings(source, "replication-lagging")
+
+
+@pytest.mark.slow
+def test_expired_certificate_shows_in_the_metric():
+    server = TlsServer(1, variables=dict(PUBLIC_METRICS))
+    clock = Clock(server)
+    install_certificate(server.home / "certs", "localhost")
+    server.flags = ["--certs-dir", server.home / "certs"]
+    with server:
+        clock.set(int(server.sample("node", EXPIRY) - time.time()) + 60)
+        metric = 'sarsen_advisor_finding{check="certificate-expired",'
+        wait_until("the expiry is reported", lambda: server.sample("cluster", metric) == 1, 90)
+
+
+@pytest.mark.slow
+def test_slow_drive_is_reported(tmp_path):
+    library, delay = tmp_path / "slow_sync.so", tmp_path / "delay"
+    run(f"cc -O1 -shared -fPIC -o {library} {FIXTURES}/slow_sync.c")
+    with Server(1, variables={"LD_PRELOAD": str(library), "SYNC_DELAY_FILE": str(delay)}) as server:
+        s3, bucket = server.client(), server.bucket()
+        delay.write_bytes(bytes(1500))
+
+        def is_reported():
+            s3.put_object(Bucket=bucket, Key="key")
+            return "drive-slow" in findings(server)
+
+        wait_until("the drive is reported", is_reported, 120)
 
 
 @pytest.mark.slow

@@ -50,6 +50,7 @@ def test_map_predicts_real_node_failures_and_responds_without_quorum():
         bucket = survivor.bucket()
         survivor.s3.put_object(Bucket=bucket, Key="k", Body=b"data")
         wait_until("all nodes report samples", lambda: 4 in history(survivor)["series"]["onlineDrives"], 120)
+        usable = fault_map(survivor)["usableBytes"]
         addresses = [node.address for node in others]
         predictions = [fault_map(survivor, node=addresses[:count]) for count in (1, 2, 3)]
         assert [one["status"] for one in predictions] == ["degraded", "readOnly", "unavailable"]
@@ -64,6 +65,7 @@ def test_map_predicts_real_node_failures_and_responds_without_quorum():
         for node, prediction in zip(others, predictions, strict=True):
             node.kill()
             wait_until(prediction["summary"], lambda expected=prediction["tolerance"]: matches(expected), 120)
+            assert fault_map(survivor)["usableBytes"] < 1.1 * usable
 
         wait_until("the lost quorum is reported", lambda: not admin_request(survivor, "GET", "whoami")["hasQuorum"], 60)
         assert history(survivor)["unreachable"] == sorted(addresses)

@@ -33,7 +33,9 @@ pub(super) async fn handle(
         // Every drive stores a shard of each object, so the smallest one is the limit.
         let usable = |bytes: fn(&MapDrive) -> u64| {
             let reporting = set.drives.iter().filter(|drive| drive.total_bytes > 0);
-            reporting.map(bytes).min().unwrap_or(0) * set.data as u64
+            let usable = reporting.clone().map(bytes).min().unwrap_or(0) * set.data as u64;
+            // Offline drives add nothing: they may share a file system that is already counted.
+            usable / set.drives.len() as u64 * reporting.count() as u64
         };
         map.usable_bytes += usable(|drive| drive.total_bytes);
         map.usable_free_bytes += usable(|drive| drive.free_bytes);
