@@ -23,7 +23,7 @@ ln -s pts/ptmx dev/ptmx
 mount -t proc none proc
 mount --bind -o ro proc/sys proc/sys
 mount -t sysfs -o ro none sys
-mount --bind "$2" mnt
+mount --rbind "$2" mnt
 : > etc/fstab
 ip link set lo up
 mkdir -p host

@@ -22,6 +22,7 @@ mount_directories() {
     done
     mount --bind /proc/sys/net /proc/sys/net
     mount -o remount,bind,rw /proc/sys/net
+    mount --bind /mnt/tools /usr/local/bin
     ln -s null /dev/kmsg
     for directory in /var/lib/{cni,containerd,kubelet} /var/log /etc/cni/net.d; do
         mkdir -p "/mnt$directory"
@@ -93,7 +94,9 @@ END
     openssl genrsa -out accounts.key 2048
 }
 
-start() { "$@" > "/var/log/$1.log" 2>&1 & }
+start() { # COMMAND...
+    { "$@" > "/var/log/$1.log" 2>&1 || tail --verbose "/var/log/$1.log" >&2; } &
+}
 
 start_kubernetes() {
     start containerd --config containerd.toml

@@ -42,6 +42,12 @@ def describe_host():
     return set(result.stdout.splitlines())
 
 
+def assert_host_unchanged(before):
+    after = describe_host()
+    changes = [f"{'+' if line in after else '-'} {line}" for line in sorted(before ^ after)]
+    assert not changes, "\n".join(["the host has changed:", *changes])
+
+
 def poll(label, condition, seconds=300):
     """Like `wait_until`, for a condition that is expensive to check. Returns its value."""
     deadline = time.monotonic() + seconds
@@ -62,8 +68,6 @@ class Node(Sandbox):
         assert (CGROUPS / "cpu/cpu.shares").exists(), "the sandbox needs a host with cgroup v1"
         with contextlib.ExitStack() as stack:
             self.start_sandbox(stack)
-            for name in DAEMONS:
-                stack.enter_context(ServerLog(name, lambda name=name: read_file(self.mnt / f"var/log/{name}.log")))
             poll("the kubelet is ready", lambda: self.succeeds("kubectl wait node/node --for condition=Ready"))
             self.shell("""kubectl create namespace storage
                 kubectl label namespace storage pod-security.kubernetes.io/enforce=restricted""")
@@ -78,12 +82,14 @@ class Node(Sandbox):
             directory.mkdir()
         shutil.copy(SCRIPTS / "boot.sh", self.mnt)
         # The sandbox sees only the root file system, and the tools may be on another.
-        script = SET_UP.replace("mkdir host", 'mount --bind -o ro "$0/bin" usr/local/bin; mkdir host')
+        script = 'mount --mkdir --bind -o ro "$0/bin" "$2/tools"; mount -t tmpfs none "$1"' + SET_UP
         command = ["bash", SCRIPTS / "supervise.sh", home]
         command += "unshare --mount --net --pid --ipc --uts --cgroup --kill-child sh -ec".split()
         command += [script, os.environ["KUBERNETES_TOOLS"], home / "layers", self.mnt, "bash", "/mnt/boot.sh"]
         supervisor = subprocess.Popen(command, env=ENVIRONMENT, stdin=subprocess.PIPE, start_new_session=True)
         stack.callback(supervisor.communicate)
+        for name in DAEMONS:
+            stack.enter_context(ServerLog(name, lambda name=name: read_file(self.mnt / f"var/log/{name}.log")))
 
         def has_booted():
             assert supervisor.poll() is None, "the sandbox did not start; see its output"

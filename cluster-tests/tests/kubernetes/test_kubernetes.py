@@ -8,7 +8,7 @@ import pytest
 
 from harness import BINARY, PASSWORD, ROOT, SECRET, USER
 from harness.kubernetes.images import import_pause_image, import_server_image
-from harness.kubernetes.node import Node, describe_host, poll
+from harness.kubernetes.node import Node, assert_host_unchanged, describe_host, poll
 from harness.kubernetes.workload import Workload
 from harness.logs import ServerLog
 from harness.releases import next_binary, version_of
@@ -101,7 +101,7 @@ def node():
         import_pause_image(node)
         import_server_image(node, f"{IMAGE}:{version_of(BINARY)}", BINARY)
         yield node
-    assert not describe_host() ^ before, "the host has changed"
+    assert_host_unchanged(before)
 
 
 @pytest.fixture(scope="module")

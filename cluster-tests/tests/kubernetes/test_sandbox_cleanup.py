@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from harness import ROOT
-from harness.kubernetes.node import describe_host
+from harness.kubernetes.node import assert_host_unchanged, describe_host
 
 pytestmark = [pytest.mark.root, pytest.mark.slow]
 
@@ -28,4 +28,4 @@ def test_killed_run_leaves_the_host_unchanged():
     result = subprocess.run(command, cwd=ROOT / "cluster-tests", stdout=subprocess.PIPE, process_group=0)
     assert result.returncode == -signal.SIGKILL
     assert not os.path.exists(f"/proc/{int(result.stdout)}")
-    assert not describe_host() ^ before
+    assert_host_unchanged(before)
