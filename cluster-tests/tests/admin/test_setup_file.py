@@ -113,7 +113,8 @@ def test_only_a_caller_who_could_set_a_secret_key_can_check_it(server):
     assert check(name, 200) == [True, False]
     check(name, 400, keys=("first-guess", "second-guess", SECRET))
     check(name, 403, user=name, secret=SECRET)
-    check(name, 403, **assume(server))
+    session = assume(server)
+    check(name, 403, headers={"x-amz-security-token": session.pop("token")}, **session)
     check(USER, 403)
     check(new_service_account(admin(server))[0], 403)
 
@@ -163,7 +164,7 @@ def test_nodes_apply_concurrently_and_an_outdated_file_undoes_nothing(plan):
             node.variables["SARSEN_SETUP_FILE"] = str(write_setup(node.home))
         first, outdated, late = lab.start().nodes[:3]
         for node in lab.nodes:
-            assert APPLIED in node.log.read_text()
+            assert APPLIED in node.log.read_text() and "failed to apply" not in node.log.read_text()
         assert_applied(first)
         newer = SETUP | {"buckets": [{"name": "downloads", "anonymous": "none"}]}
         write_setup(first.home, newer)
