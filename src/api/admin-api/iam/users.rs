@@ -157,8 +157,8 @@ fn check_not_service_account(name: &str, ctx: &AdminContext) -> Result<(), S3Err
 /// Fails for any credential that the caller could not set with `add-user`. Even that caller must
 /// not learn a password by sending a dictionary, so each user may appear only twice.
 pub(crate) async fn check_secret_keys(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    delegation::check_may_grant(ctx)?;
     let candidates: Vec<SecretKeyCandidate> = ctx.decrypt_json_body().await?;
+    delegation::check_may_grant(ctx)?;
     let mut names = Vec::from_iter(candidates.iter().map(|entry| &entry.access_key));
     names.sort_unstable();
     if names.chunk_by(PartialEq::eq).any(|same| same.len() > 2) {
