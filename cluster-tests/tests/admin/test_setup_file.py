@@ -7,6 +7,7 @@ from minio.crypto import encrypt
 
 from harness import PASSWORD, SECRET, USER, Server
 from harness.admin_api import admin_request
+from harness.advisor import findings
 from harness.assertions import assert_error, wait_until
 from harness.cli import ALIAS, client
 from harness.healing import PUBLIC_METRICS
@@ -130,11 +131,11 @@ def test_node_applies_each_content_once_and_serves_with_an_invalid_file(tmp_path
         path.write_text("bucket: []")
         assert not server.passes_check()
         server.start()
-        assert server.metric("sarsen_setup_failed") == 1
+        assert server.metric("sarsen_setup_failed") == 1 and "setup-failed" in findings(server)
         assert "unknown field `bucket`" in server.log.read_text()
         write_setup(tmp_path)
         wait_until("the file is valid", lambda: server.metric("sarsen_setup_failed") == 0)
-        assert user_names(server) == []
+        assert user_names(server) == [] and "setup-failed" not in findings(server)
         write_setup(tmp_path, secret="rotated-secret")
         wait_until("the new secret is applied", lambda: server.log.read_text().count(APPLIED) == 2)
         server.client("rotated-secret", "gallery").list_objects(Bucket="photos")

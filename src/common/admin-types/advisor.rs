@@ -207,6 +207,8 @@ checks! {
         "If this is not intended, run `sarsen anonymous set private`.";
     WeakRootPassword, "weak-root-password", Warning,
         "Run `sarsen admin root rotate`.";
+    SetupFailed, "setup-failed", Warning,
+        "Correct the cause that the node logs with `failed to apply the setup file`.";
     RootCredentialMismatch, "root-credential-mismatch", Notice,
         "Configure the current root credential on the node. Its log gives the reason.";
     PlainHttp, "plain-http", Notice,

@@ -131,6 +131,9 @@ fn check_node(address: &str, node: &NodeFacts, now_s: u64, findings: &mut Findin
             "the cluster secret is stored on the drives that it encrypts",
         );
     }
+    if node.has_setup_failed {
+        add(Check::SetupFailed, "the setup file is not applied");
+    }
     if node.has_root_mismatch {
         add(
             Check::RootCredentialMismatch,

@@ -67,6 +67,8 @@ pub struct NodeFacts {
     pub has_secret_on_drives: bool,
     /// Whether its configured root credential is not in effect.
     pub has_root_mismatch: bool,
+    /// Whether its setup file is not applied. The error is left out, because it can name users.
+    pub has_setup_failed: bool,
 }
 
 /// The buckets whose replication is not current.
@@ -119,6 +121,7 @@ impl LocalNode {
                 .filter(|drive| drive.online);
             let audit = &self.sources.sinks.audit;
             let webhooks = audit.webhooks().into_iter();
+            let has_setup_failed = self.setup.lock().error.is_some();
             NodeFacts {
                 version: release::VERSION.to_owned(),
                 is_frozen: *self.control.frozen().borrow(),
@@ -152,6 +155,7 @@ impl LocalNode {
                     self.topology.secret_location,
                     SecretLocation::Shares
                 ),
+                has_setup_failed,
                 has_root_mismatch: mismatch_reason(self, &self.cluster_state.view()).is_some(),
             }
         })

@@ -259,6 +259,9 @@ const CASES: &[Case] = &[
     (Check::WeakRootPassword, |facts| {
         facts.weak_password = Some("short".into())
     }),
+    (Check::SetupFailed, |facts| {
+        facts.node().has_setup_failed = true
+    }),
     (Check::RootCredentialMismatch, |facts| {
         facts.node().has_root_mismatch = true
     }),
