@@ -92,6 +92,16 @@ def test_findings_need_permission_and_reveal_no_secret():
         assert "webhook is offline" in text and "hunter2" not in text and "password" not in text
 
 
+def test_secret_is_reported_until_its_shares_are_removed(tmp_path):
+    with Server(1) as server:
+        server.stop()
+        server.variables["SARSEN_STATE_DIR"] = str(tmp_path)
+        assert "secret-on-drives" in findings(server.start())
+        server.stop()
+        run(f"rm {server.drives[0]}/sarsen.share*")
+        assert "secret-on-drives" not in findings(server.start())
+
+
 def test_outdated_root_credential_in_the_environment_is_reported():
     with Server(1) as server:
         mc = client(server)

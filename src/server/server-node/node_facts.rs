@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use admin_types::events::TargetStatus;
@@ -151,10 +152,8 @@ impl LocalNode {
                 jobs: self.job_facts(),
                 is_plain_http: self.certificates.is_none(),
                 certificate_expiry_s: self.certificate_expiry_s(),
-                has_secret_on_drives: matches!(
-                    self.topology.secret_location,
-                    SecretLocation::Shares
-                ),
+                has_secret_on_drives: self.topology.has_shares.load(Ordering::Relaxed)
+                    || matches!(self.topology.secret_location, SecretLocation::Shares),
                 has_setup_failed,
                 has_root_mismatch: mismatch_reason(self, &self.cluster_state.view()).is_some(),
             }

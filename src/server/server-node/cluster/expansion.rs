@@ -375,6 +375,7 @@ mod tests {
             traces: Arc::clone(&traces),
             deployment,
             secret_location: crate::drives::discovery::SecretLocation::Shares,
+            has_shares: false.into(),
             required_keys: <_>::default(),
             node_id: NodeId::new(1),
             sets: [(0, [1, 2]), (1, [2, 2])].map(set).into(),

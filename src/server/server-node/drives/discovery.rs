@@ -19,6 +19,7 @@ mod shares;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cluster_state::ClusterSecret;
@@ -77,6 +78,8 @@ pub struct Topology {
     pub secret: ClusterSecret,
     /// Where this node stores the cluster secret.
     pub secret_location: SecretLocation,
+    /// Whether the last check found shares of the secret, which remain after it has been moved.
+    pub(crate) has_shares: AtomicBool,
     /// The directory in which this node records its deployment and Raft position.
     pub(crate) record_dir: Option<PathBuf>,
     /// The master keys that stored objects depend on.
@@ -437,6 +440,7 @@ impl DriveDiscovery {
             deployment,
             secret,
             secret_location: self.secret_location.clone(),
+            has_shares: AtomicBool::new(false),
             record_dir: self.record.directory(),
             required_keys: Mutex::new(required_keys),
             node_id: self.node_id,

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use cluster_state::{ClusterState, Share, State};
 use drive::{BootstrapFile, Drive, DriveFormat};
@@ -109,7 +110,9 @@ impl Topology {
         let deployment = self.deployment;
         let has_shares =
             self.on_open_drives(|_| move |path: &Path| !read_shares(deployment, path).is_empty());
-        match (&self.secret_location, has_shares.contains(&Some(true))) {
+        let has_any = has_shares.contains(&Some(true));
+        self.has_shares.store(has_any, Ordering::Relaxed);
+        match (&self.secret_location, has_any) {
             (SecretLocation::Shares, true) => {}
             (SecretLocation::Shares, false) => {
                 tracing::warn!("storing the cluster secret in shares on this node's drives");

@@ -276,6 +276,7 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
         deployment: topology.deployment,
         secret: topology.secret.clone(),
         secret_location: topology.secret_location.clone(),
+        has_shares: false.into(),
         record_dir: None,
         required_keys: <_>::default(),
         node_id: topology.node_id,
