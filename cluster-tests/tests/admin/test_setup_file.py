@@ -58,12 +58,12 @@ def assert_applied(server):
 def test_apply_converges_and_then_writes_nothing(tmp_path):
     with Server(variables=PUBLIC_METRICS) as server:
         mc, apply = client(server), ("admin", "apply", ALIAS, write_setup(tmp_path))
-        code, planned, _ = mc.run(*apply, "--dry-run")
-        assert (code, bucket_names(server)) == (1, [])
-        assert mc(*apply).startswith(planned.decode()) and SECRET.encode() not in planned
+        planned, pending, _ = mc(*apply, "--dry-run").partition("Changes pending")
+        assert planned and pending and bucket_names(server) == []
+        assert mc(*apply).startswith(planned) and SECRET not in planned
         assert_applied(server)
         entries = server.metric("sarsen_cluster_state_log_entries")
-        assert mc.records(*apply) == [{"changes": 0, "status": "success"}]
+        assert mc.records(*apply) == [{"changes": 0, "dryRun": False, "status": "success"}]
         assert server.metric("sarsen_cluster_state_log_entries") == entries
 
 
@@ -77,7 +77,7 @@ def test_apply_revokes_and_rotates_without_enabling_a_user(tmp_path):
         setup = {"buckets": buckets, "users": SETUP["users"], "groups": [{"name": "web", "members": []}]}
         write_setup(tmp_path, setup, "rotated-secret")
         assert mc.records(*apply)[-1]["changes"] == 5
-        mc(*apply, "--dry-run")
+        assert "Everything is in place" in mc(*apply, "--dry-run")
         assert server.raw_request("GET", "/downloads")[0] == 403
         gallery = server.client("rotated-secret", "gallery")
         assert_error("InvalidAccessKeyId", gallery.list_objects, Bucket="photos")

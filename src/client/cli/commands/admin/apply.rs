@@ -17,7 +17,7 @@ pub(crate) struct ApplyArgs {
     alias: String,
     /// Setup file in YAML or JSON.
     file: PathBuf,
-    /// Only print the changes, and exit with status 1 if there are any.
+    /// Only print the changes.
     #[arg(long)]
     dry_run: bool,
 }
@@ -42,12 +42,12 @@ impl ApplyArgs {
             session.output.print(record, text)?;
         }
         let count = changes.len();
-        if self.dry_run && count > 0 {
-            return Err(Error::Usage(format!(
-                "changes pending: {count}; omit --dry-run to make them"
-            )));
-        }
-        let summary = format!("Everything is in place. Changes made: {count}.");
-        session.output.print(json!({ "changes": count }), summary)
+        let summary = if self.dry_run && count > 0 {
+            format!("Changes pending: {count}. Omit --dry-run to make them.")
+        } else {
+            format!("Everything is in place. Changes made: {count}.")
+        };
+        let record = json!({ "changes": count, "dryRun": self.dry_run });
+        session.output.print(record, summary)
     }
 }
