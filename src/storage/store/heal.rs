@@ -11,6 +11,7 @@
 
 pub(crate) mod coverage;
 pub(crate) mod damage;
+pub(crate) mod forward;
 mod lost;
 mod parts;
 pub(crate) mod scan;

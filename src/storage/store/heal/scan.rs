@@ -19,6 +19,7 @@ use types::{DataLocation, DeploymentId, Epoch, RecordHeader, RecordKind, Slot};
 
 use crate::error::Error;
 use crate::heal::coverage::ScanCoverage;
+use crate::heal::forward::heal_tracked;
 use crate::heal::scope::ScanScope;
 use crate::heal::{HealMode, heal};
 use crate::list::union_scan::{
@@ -31,7 +32,6 @@ use crate::set::fences::raise_fences;
 use crate::set::file_check::FileSampler;
 use crate::set::leaseholder::Lease;
 use crate::set::{ErasureSet, QuorumRole};
-use crate::store::healer::heal_tracked;
 
 /// The maximum number of keys compared in one step.
 const MAX_KEYS_PER_STEP: usize = 512;

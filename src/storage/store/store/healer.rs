@@ -11,17 +11,17 @@ use quorum::DriveMask;
 use types::{BucketId, ObjectKey, Slot};
 
 use crate::error::{Cause, Error};
+use crate::heal::HealMode;
 use crate::heal::coverage::fully_covered;
 use crate::heal::damage::damaged_versions;
+use crate::heal::forward::{heal_on_leaseholder, heal_tracked};
 use crate::heal::scan::HealScan;
-use crate::heal::{HealMode, heal};
-use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::codec::decode_response;
 use crate::protocol::heal::{
     DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
 };
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
-use crate::record::location::{KeyLocation, locate_record};
+use crate::record::location::locate_record;
 use crate::set::ErasureSet;
 use crate::set::heal_queue::QueuedHeal;
 use crate::set::unhealed::{decode_entry, encode_checkpoint};
@@ -450,41 +450,4 @@ impl<'a> Healer<'a> {
             set.request_full_file_check();
         }
     }
-}
-
-/// Heals a key locally, or forwards the request to the slot's leaseholder.
-async fn heal_on_leaseholder(
-    set: &Arc<ErasureSet>,
-    loc: &KeyLocation,
-    depth: HealDepth,
-    mode: HealMode,
-) -> Result<KeyHealReport, Error> {
-    if set.leaseholder.holds(loc.slot) {
-        let result = heal(set, &loc.record_key, loc.slot, depth, mode).await;
-        if set.is_final_result(loc.slot, &result) {
-            return result;
-        }
-    }
-    let op = match mode {
-        HealMode::Repair => KeyOp::Heal(depth),
-        HealMode::DryRun => KeyOp::HealDryRun(depth),
-    };
-    match set.dispatch(loc, op).await? {
-        ForwardedResponse::HealReport(report) => Ok(report),
-        _ => Err(UNEXPECTED_MESSAGE),
-    }
-}
-
-/// Heals a key on its current leaseholder and updates the under-replicated list.
-pub(crate) async fn heal_tracked(
-    set: &Arc<ErasureSet>,
-    record_key: &Arc<RecordKey>,
-    slot: Slot,
-    depth: HealDepth,
-) -> Result<KeyHealReport, Error> {
-    let loc = KeyLocation::without_rotation(Arc::clone(record_key), slot);
-    let heal = heal_on_leaseholder(set, &loc, depth, HealMode::Repair);
-    set.under_replicated
-        .track_heal(record_key, set.len(), heal)
-        .await
 }
