@@ -8,7 +8,6 @@
 //!
 //! The kernel ignores such a trailer. `strip` removes it.
 
-use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 
 use crate::{Bundle, Error, HEADER_LEN_MAX, Manifest, TrustedKeys, UpdateChannel};
@@ -47,10 +46,8 @@ impl UpdateChannel {
     /// Returns the channel in a binary's trailer, or the default if it has none.
     ///
     /// Nothing is verified, so use this only for a binary that is trusted to run.
-    pub fn of_binary(path: impl AsRef<std::path::Path>) -> Self {
-        let trailer = File::open(path)
-            .ok()
-            .and_then(|mut file| Trailer::read(&mut file));
+    pub fn of_binary(mut file: impl Read + Seek) -> Self {
+        let trailer = Trailer::read(&mut file);
         let channel = trailer.and_then(|trailer| serde_json::from_str(&trailer.manifest).ok());
         channel.unwrap_or_default()
     }

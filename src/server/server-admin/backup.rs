@@ -9,7 +9,7 @@ use futures_util::future::LocalBoxFuture;
 use server_config::RemoteNode;
 use support::sync_parent;
 
-use crate::operator::{NodeAdminError, OperatorRequest, send_request};
+use crate::operator_client::{NodeAdminError, OperatorRequest, send_request};
 
 /// The failure of a backup.
 #[derive(Debug, thiserror::Error)]

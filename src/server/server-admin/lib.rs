@@ -12,6 +12,7 @@ mod advisor;
 pub mod backup;
 mod node_admin;
 pub mod operator;
+pub mod operator_client;
 mod pool_admin;
 pub mod setup_file;
 mod speedtest;

@@ -1,6 +1,7 @@
 //! Settings of rolling updates. They come only from the node's environment and its running
 //! release, never from the admin API.
 
+use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -45,7 +46,9 @@ pub(crate) fn read(vars: &Variables) -> Result<UpdateConfig, Error> {
         )?,
         None => TrustedKeys::default(),
     };
-    let channel = UpdateChannel::of_binary(RUNNING_BINARY);
+    let channel = fs::File::open(RUNNING_BINARY)
+        .map(UpdateChannel::of_binary)
+        .unwrap_or_default();
     Ok(UpdateConfig {
         is_enabled: vars.get(&updates::UPDATE)?,
         is_external: vars.get(&updates::UPDATE_METHOD)? == UpdateMethod::External,

@@ -39,7 +39,9 @@ pub(crate) struct SelfUpdateArgs {
 impl SelfUpdateArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let usage = |text: &str| Error::Usage(text.to_owned());
-        let channel = UpdateChannel::of_binary(RUNNING_BINARY);
+        let channel = fs::File::open(RUNNING_BINARY)
+            .map(UpdateChannel::of_binary)
+            .unwrap_or_default();
         let source = self.bundle.or(channel.url.clone()).ok_or_else(|| {
             usage("pass the URL or file of a release bundle, or set SARSEN_UPDATE_URL")
         })?;

@@ -17,7 +17,7 @@ use server_config::{Config, RemoteNode, find_local_node};
 use server_node::drives::discovery::is_new_machine;
 use server_node::local_node::LocalNode;
 
-use crate::operator::{OperatorRequest, call, derive_keys};
+use crate::operator_client::{OperatorRequest, call, derive_keys};
 use crate::update::binaries::{BinaryStore, Installation, publish};
 use crate::update::staging::run_check;
 use crate::update::{Process, build_info, run_blocking};

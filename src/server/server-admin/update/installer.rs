@@ -69,7 +69,7 @@ pub fn serve_install(
     let keys = config
         .keys
         .clone()
-        .with_channel(&UpdateChannel::of_binary(program));
+        .with_channel(&UpdateChannel::of_binary(File::open(program)?));
     keys.verify_binary(Cursor::new(&binary))
         .map_err(io::Error::other)?;
     if fs::read(program).is_ok_and(|installed| installed == binary) {
