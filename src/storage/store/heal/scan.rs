@@ -312,11 +312,14 @@ impl HealScan {
                 .map(|parsed| self.heal_key(&set, parsed.as_ref()));
             for ((slot, report), parsed) in join_all(heals).await.into_iter().zip(&keys_to_heal) {
                 self.stats.examined += 1;
+                let has_moved = slot.is_some_and(|slot| !set.leaseholder.holds(slot));
                 match report {
                     // The lease has moved, so the new leaseholder scans the key.
-                    Err(_)
-                        if self.slots.is_none()
-                            && slot.is_some_and(|slot| !set.leaseholder.holds(slot)) => {}
+                    Err(_) if self.slots.is_none() && has_moved => {}
+                    // The leaseholder reports what it could not repair.
+                    Ok(report) if self.slots.is_some() && has_moved => {
+                        self.stats.repaired += report.repaired
+                    }
                     Ok(report) => {
                         self.stats.add_report(&report);
                         progress.stale = progress.stale.union(report.stale_after);
