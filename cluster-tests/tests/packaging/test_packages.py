@@ -144,6 +144,7 @@ def test_tarball_has_the_files_of_a_prefix_owned_by_root(dist):
 def test_deb_has_the_binary_the_licence_and_library_dependencies(deb, unpacked):
     is_equal = (unpacked / "usr/bin/sarsen").read_bytes().rpartition(b"\n#sarsen-release ")[0] == BINARY.read_bytes()
     assert is_equal
+    assert (unpacked / "usr/lib/sarsen/installer").stat().st_nlink == 1
     assert filecmp.cmp(unpacked / "usr/share/doc/sarsen/copyright", ROOT / "LICENSE", shallow=False)
     assert re.search(r"libc6 \(>= [\d.]+\)", run("dpkg-deb", "--field", deb, "Depends").stdout)
 
@@ -327,6 +328,10 @@ def test_release_refuses_mistakes_that_would_strand_the_nodes(dist, tmp_path):
     ]:
         with pytest.raises(AssertionError, match=error):
             build(keys, dist, *arguments)
+    changed = shutil.copy(BINARY, tmp_path / "changed")
+    os.truncate(changed, BINARY.stat().st_size + 1)
+    with pytest.raises(AssertionError, match="another build of version"):
+        build(dist, dist, binary=changed)
 
 
 @pytest.mark.root
