@@ -123,6 +123,7 @@ def test_single_node_updates_from_its_release_url_without_refusing_a_connection(
         node.start()
 
         old = releases.release(BINARY)
+        assert next(releases.directory.glob("latest-*")).samefile(releases.next)
         lab.update(old, "--yes", error="accepted only by `sarsen admin update rollback`")
         shutil.rmtree(node.binary.parent / ".sarsen-releases")
         lab.control("rollback", "--yes", error="no copy of this version")
@@ -180,6 +181,7 @@ def test_nodes_with_external_binaries_wait_for_their_image_in_turn(releases):
         for _ in lab.nodes:
             node = lab.wait_for("a turn", lambda it: lab.find(it, phase="waiting-for-image", version=releases.old))
             assert f"waiting for image {releases.new} on {node.address}" in lab.control("status")
+            wait_for_findings(node, "update-running")
             assert list(node.binary.parent.iterdir()) == [node.binary]
             node.stop()
             node.binary = next_binary()

@@ -213,6 +213,22 @@ def test_hang_after_a_successful_probe_reverts_only_that_node(releases):
         lab.control("resume", error="stopped responding")
 
 
+@pytest.mark.slow
+def test_release_that_does_not_serve_its_port_is_reverted(releases):
+    with UpdatableLab(releases, 1, SARSEN_UPDATE_TIMEOUT="30s") as lab:
+        (node,) = lab.start().nodes
+        lab.update(releases.faulty('exec $NEXT "$@" --address 127.0.0.1:0'), "--yes", "--no-wait")
+        wait_until("the node reverts", lambda: "running the previous binary" in node.log.read_text(), 90)
+        assert lab.wait_for_end()["state"] == "halted" and lab.versions() == [releases.old]
+
+
+@pytest.mark.slow
+def test_invalid_setup_file_prevents_no_restart(releases):
+    with UpdatableLab(releases, 1, SARSEN_SETUP_FILE="/missing.yaml") as lab:
+        lab.start().admin("service", "restart", ALIAS, "--yes", "--wait")
+        assert lab.starts() == [2]
+
+
 def reinstall(node, binary, keep_drives=False):
     """Stops a node, and leaves it with nothing but `binary`."""
     node.kill()

@@ -41,7 +41,7 @@ pub use adoption::{AdoptionTrigger, adopt_cluster_release};
 use cluster_state::{Command, FormatLevel, ProposeError};
 pub use installer::serve_install;
 use parking_lot::Mutex;
-pub use process::Process;
+pub use process::{Process, RESTART_CHECK_VARIABLE};
 use release::BuildInfo;
 use rollout::{RolloutState, TaskResult};
 use server_config::Config;

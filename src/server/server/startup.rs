@@ -18,7 +18,9 @@ use s3_client::InMemoryConnector;
 use server_admin::admin_backend::ClusterAdmin;
 use server_admin::operator::NodeAdminServer;
 use server_admin::setup_file;
-use server_admin::update::{AdoptionTrigger, Process, Updater, adopt_cluster_release};
+use server_admin::update::{
+    AdoptionTrigger, Process, RESTART_CHECK_VARIABLE, Updater, adopt_cluster_release,
+};
 use server_config::{Config, IdentityConfig, Tls, find_local_node};
 use server_host::certs::trust::client_config;
 use server_host::profile::Profiler;
@@ -189,7 +191,7 @@ impl<S: Service> Ports<S> {
         let certificates = Certificates::load(&config.tls, interfaces)?;
         let tls = tls_acceptor(config, certificates.as_ref())?;
         let listeners = process
-            .listen("s3", &config.address)
+            .listen(Process::S3_SOCKETS, &config.address)
             .await
             .map_err(Error::Bind)?;
         let listening = listeners.iter().map(|listener| listener.local_addr());
@@ -325,7 +327,10 @@ async fn run(
 /// Runs the steps of startup that change nothing. The server may be running meanwhile. Blocks.
 pub(crate) fn check(config: &Config) -> Result<(), Error> {
     logging::filter(&config.output.filter)?;
-    if let Some(path) = &config.setup_file {
+    // An invalid file does not stop the node, and so must not prevent a restart or rollback.
+    if let Some(path) = &config.setup_file
+        && std::env::var_os(RESTART_CHECK_VARIABLE).is_none()
+    {
         setup_file::load(path, &config.startup_env)?;
     }
     erasure::self_test().map_err(|_| Error::SelfTest)?;

@@ -12,7 +12,6 @@ use crate::update::process::{Message, TrialState};
 use crate::update::{Updater, run_blocking};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a node waits for a gate that closed during its turn, before it gives the turn back.
 const GATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a node may take to hand over its leases when it is drained.
@@ -63,8 +62,8 @@ impl Updater {
     /// Never returns.
     pub(crate) async fn run_heartbeat(&self) {
         while *self.process.trial_state.lock() != TrialState::None {
-            sleep(HEARTBEAT_INTERVAL).await;
-            if self.responds().await {
+            sleep(self.config.update.timeout / 10).await;
+            if self.check_port().await.is_ok() {
                 self.send_heartbeat(self.config.update.timeout);
             }
         }

@@ -2,8 +2,10 @@
 //!
 //! Signed HTTP requests pass over an in-memory connection to a private instance of the S3 service.
 //! The probe therefore also works while the service is frozen or root access is disabled.
+//! One anonymous request also takes the path of a real client.
 
 use std::error::Error;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use bytes::Bytes;
 use http::header::HOST;
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
+use http_client::{CertVerifier, Client, tls_config};
 use hyper::client::conn::http1::handshake;
 use hyper_util::rt::TokioIo;
 use s3_api::S3HandlerConfig;
@@ -33,6 +36,7 @@ type Response = (StatusCode, Bytes);
 impl Updater {
     /// Writes objects to a temporary bucket, and reads them back.
     pub(crate) async fn probe(&self) -> Result<(), String> {
+        self.check_port().await?;
         self.send(Method::PUT, "", Bytes::new(), StatusCode::CONFLICT)
             .await?;
         for (key, size) in OBJECTS {
@@ -57,15 +61,38 @@ impl Updater {
         Ok(())
     }
 
-    /// Returns whether the S3 handler completes a request. Any status counts, because an error may
-    /// be the fault of other nodes.
-    pub(crate) async fn responds(&self) -> bool {
-        let path = format!("/{}/heartbeat", self.probe_bucket());
-        let response = self.round_trip(&Method::GET, &path, Bytes::new());
-        matches!(
-            timeout(self.config.update.timeout / 2, response).await,
-            Ok(Ok(_))
-        )
+    /// Fails if a request to this node's S3 port hangs. Any other outcome counts as a response,
+    /// because it may be due to other nodes, to overload or to the TLS settings.
+    pub(crate) async fn check_port(&self) -> Result<(), String> {
+        let address = self
+            .process
+            .inherited_address
+            .or(self.node.listening.first().copied());
+        let mut address = address.ok_or("the node has no S3 port")?;
+        match address.ip() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+            _ => {}
+        }
+        let scheme = if self.node.certificates.is_some() {
+            "https"
+        } else {
+            "http"
+        };
+        let path = if *self.node.control.frozen().borrow() {
+            "minio/health/live".to_owned()
+        } else {
+            format!("{}/heartbeat", self.probe_bucket())
+        };
+        let time_limit = self.config.update.timeout;
+        let client = Client::new(tls_config(CertVerifier::accept_any()), time_limit);
+        let client = client.map_err(|error| error.to_string())?;
+        let request = Request::get(format!("{scheme}://{address}/{path}")).body(Bytes::new());
+        let response = client.send(request.map_err(|error| error.to_string())?);
+        timeout(time_limit / 2, response)
+            .await
+            .map(drop)
+            .map_err(|_| format!("a request to {address} timed out"))
     }
 
     /// Deletes the probe's objects and bucket. The coordinator does this, because the probing node

@@ -12,7 +12,7 @@ mod sys;
 use std::collections::BTreeMap;
 use std::env::{self, args_os};
 use std::io;
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
@@ -27,6 +27,8 @@ use server_config::Address;
 
 /// The environment variable that holds the [`Handover`].
 const HANDOVER_VARIABLE: &str = "_SARSEN_HANDOVER";
+/// Set for a `server --check` that a node runs before it restarts or changes its binary.
+pub const RESTART_CHECK_VARIABLE: &str = "_SARSEN_RESTART_CHECK";
 
 /// Listening sockets by purpose, each with the configured address that they were bound for.
 type Sockets<T> = BTreeMap<String, (String, Vec<T>)>;
@@ -95,12 +97,17 @@ pub struct Process {
     supervisor: Option<UnixDatagram>,
     inherited: Mutex<Sockets<TcpListener>>,
     sockets: Mutex<Sockets<TcpListener>>,
+    /// The address on which the predecessor served S3, and where its clients are.
+    pub(crate) inherited_address: Option<SocketAddr>,
     pub(crate) trial_state: Mutex<TrialState>,
     /// The binary to try at the next restart.
     pub(crate) next_trial: Mutex<Option<Trial>>,
 }
 
 impl Process {
+    /// The purpose of the S3 port, for [`Self::listen`].
+    pub const S3_SOCKETS: &str = "s3";
+
     /// Takes over from the predecessor, if there is one.
     ///
     /// # Errors
@@ -139,6 +146,9 @@ impl Process {
             role,
             is_restarted: inherited.is_some(),
             supervisor,
+            inherited_address: listeners
+                .get(Self::S3_SOCKETS)
+                .and_then(|(_, sockets)| sockets.first()?.local_addr().ok()),
             inherited: Mutex::new(listeners),
             sockets: Mutex::default(),
             trial_state: Mutex::new(trial_state),
@@ -299,6 +309,9 @@ pub(crate) fn check_command(binary: &Path) -> Command {
     let options_end = arguments.iter().position(|argument| argument == "--");
     arguments.insert(options_end.unwrap_or(arguments.len()), "--check".into());
     let mut command = Command::new(binary);
-    command.args(arguments).env_remove(HANDOVER_VARIABLE);
+    command
+        .args(arguments)
+        .env_remove(HANDOVER_VARIABLE)
+        .env(RESTART_CHECK_VARIABLE, "1");
     command
 }

@@ -144,7 +144,7 @@ pub(crate) fn describe(rollout: &Rollout, observation: &Observation) -> String {
                     .values()
                     .all(|node| node.from_version == version) =>
             {
-                format!("all nodes already run version {version}")
+                format!("all nodes were already running version {version}")
             }
             Goal::Drain(id) => format!(
                 "{} has handed over its leases and can be stopped",
