@@ -300,7 +300,9 @@ fn parse_user(
         Ok(name)
     })?;
     let secret_key = entry.optional("secretKey", |mut field| {
-        let secret = resolver.resolve(&mut field)?;
+        let secret = resolver
+            .resolve(&mut field)
+            .map_err(|error| format!("{error} (user `{name}`)"))?;
         if !SECRET_KEY_LEN.contains(&secret.len()) || secret.contains(char::is_control) {
             let (min, max) = SECRET_KEY_LEN.into_inner();
             return Err(field.error(format!(
