@@ -5,6 +5,7 @@ The tests of the other faults check their findings with `wait_for_findings`, or 
 
 import json
 import os
+import socket
 import time
 
 import pytest
@@ -185,3 +186,30 @@ def test_waiting_node_gives_the_reason_and_a_hung_node_is_a_finding():
         assert f"{third.address} is offline" in text or f"{third.address}: it did not report" in text
         metric = 'sarsen_advisor_finding{check="node-offline",'
         wait_until("the metric follows", lambda: first.sample("cluster", metric) == 1, 90)
+
+
+@pytest.mark.slow
+def test_overload_a_full_quota_and_an_offline_oidc_provider_are_reported():
+    variables = {
+        "SARSEN_API_REQUESTS_MAX": "1",
+        "SARSEN_API_REQUESTS_DEADLINE": "1s",
+        "SARSEN_IDENTITY_OPENID_CONFIG_URL": f"https://127.0.0.1:{free_port()}/.well-known/openid-configuration",
+        "SARSEN_IDENTITY_OPENID_CLIENT_ID": "sarsen",
+    }
+    with Server(1, variables=variables) as server:
+        bucket, full, s3 = server.bucket(), server.bucket(), server.client()
+        s3.put_object(Bucket=full, Key="object", Body=bytes(10_000))
+        client(server)("quota", "set", f"{ALIAS}/{full}", "--size", "10KiB")
+        wait_for_findings(server, "oidc-offline", "quota-reached")
+        assert "requests-failing" not in findings(server)
+
+        client(server)("anonymous", "set", "public", f"{ALIAS}/{bucket}")
+        with socket.create_connection(("127.0.0.1", server.port)) as slow:
+            slow.sendall(f"PUT /{bucket}/slow HTTP/1.1\r\nHost: localhost\r\nContent-Length: 9000000\r\n\r\n".encode())
+
+            def is_reported():
+                slow.sendall(bytes(50_000))
+                server.raw_request("PUT", f"/{bucket}/other", b"data")
+                return "requests-failing" in findings(server)
+
+            wait_until("the rejections are reported", is_reported, 60)

@@ -123,6 +123,10 @@ checks! {
          them.";
     Frozen, "frozen", Critical,
         "Run `sarsen admin service unfreeze`.";
+    RequestsFailing, "requests-failing", Warning,
+        "Run `sarsen admin trace --errors` for the cause. `SlowDown` means overload or a rate limit.";
+    QuotaReached, "quota-reached", Notice,
+        "Delete objects or old versions, or raise the limit with `sarsen quota set`.";
     ObjectsDegraded, "objects-degraded", Warning,
         "Postpone maintenance. Heal writes the shards once the drives are online and have space.";
     HealPending, "heal-pending", Notice,
@@ -162,6 +166,8 @@ checks! {
          admin kms key create`.";
     LdapOffline, "ldap-offline", Warning,
         "Restore the LDAP server, or correct its settings.";
+    OidcOffline, "oidc-offline", Warning,
+        "Restore the OIDC provider, or correct its settings.";
     BacklogRejectsWrites, "backlog-rejects-writes", Critical,
         "Restore the target, or raise its `queue_limit`. `sarsen admin event status` gives the \
          cause.";

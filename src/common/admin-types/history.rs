@@ -36,7 +36,7 @@ impl MetricsSample {
     /// The names of the rates, then those of the gauges. `ttfbMs` is the total time to first byte
     /// of the requests of one second. `driveReadMs` and `driveWriteMs` are sums of the mean
     /// latencies of `readingDrives` and `writingDrives` drives.
-    pub const NAMES: [&str; 19] = [
+    pub const NAMES: [&str; 20] = [
         "requests",
         "ttfbMs",
         "clientErrors",
@@ -46,6 +46,7 @@ impl MetricsSample {
         "cpuCores",
         "peerReceivedBytes",
         "peerSentBytes",
+        "notImplemented",
         "memoryBytes",
         "usedBytes",
         "totalBytes",

@@ -34,6 +34,11 @@ const STALL_WARNING_MINUTES: u64 = 60;
 const CERTIFICATE_WARNING_DAYS: u64 = 14;
 /// The use of the cluster state's size limit from which it is reported.
 const STATE_WARNING_PERCENT: u64 = 80;
+/// The share and the number of failed requests from which a node is reported.
+const FAILURE_WARNING_PERCENT: u64 = 5;
+const FAILURE_WARNING_COUNT: u64 = 3;
+/// The use of a quota from which it is reported. Writes fail before it is used up exactly.
+const QUOTA_NOTICE_PERCENT: u64 = 90;
 const SECS_PER_DAY: u64 = 86_400;
 
 /// Returns the findings that follow from `facts`.
@@ -62,6 +67,13 @@ fn check_node(address: &str, node: &NodeFacts, now_s: u64, findings: &mut Findin
     let mut add = |check, condition: &str| findings.add_to_group(check, "node", address, condition);
     if node.is_frozen {
         add(Check::Frozen, "S3 requests are frozen");
+    }
+    let tolerated = node.recent_requests / (100 / FAILURE_WARNING_PERCENT);
+    if node.recent_failures >= tolerated.max(FAILURE_WARNING_COUNT) {
+        add(
+            Check::RequestsFailing,
+            "S3 requests are failing with server errors",
+        );
     }
     if node.lacks_read_quorum {
         add(
@@ -454,6 +466,23 @@ fn check_configuration(facts: &Facts, findings: &mut Findings) {
     }
     if let Some(warning) = &facts.weak_password {
         findings.add(Check::WeakRootPassword, "", warning);
+    }
+    for (bucket, percent) in &facts.quota_percents {
+        if *percent >= QUOTA_NOTICE_PERCENT {
+            findings.add_to_group(
+                Check::QuotaReached,
+                "bucket",
+                bucket,
+                "the quota is reached or nearly reached",
+            );
+        }
+    }
+    for host in &facts.offline_oidc_hosts {
+        findings.add(
+            Check::OidcOffline,
+            host,
+            format!("the OIDC provider at {host} is offline"),
+        );
     }
     if facts.is_ldap_offline {
         findings.add(Check::LdapOffline, "", "the LDAP server is offline");

@@ -1,6 +1,7 @@
 //! Request and traffic counters, which the metrics endpoints report.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use admission::{AdmissionControl, BucketStats, TTFB_SECONDS};
@@ -28,6 +29,8 @@ pub struct Metrics {
     pub client_errors: IntCounterVec,
     /// Responses with a 5xx status, and those aborted by a server error, by `api`.
     pub server_errors: IntCounterVec,
+    /// Those of them that returned 501, which indicates no fault.
+    pub not_implemented: AtomicU64,
     /// Requests whose response has not ended.
     pub in_flight: IntGauge,
     /// Bytes received from clients.
@@ -80,6 +83,7 @@ impl Metrics {
                 "minio_s3_requests_5xx_errors_total",
                 "S3 requests that returned 5xx or whose response was aborted.",
             )?,
+            not_implemented: AtomicU64::default(),
             in_flight: IntGauge::new("minio_s3_requests_inflight_total", "Requests in flight.")?,
             received: IntCounter::new(
                 "minio_s3_traffic_received_bytes",
@@ -115,6 +119,9 @@ impl Metrics {
     pub fn record_request(&self, api: &'static str, status: u16, first_byte: Duration) {
         let ttfb = self.ttfb.with_label_values(&[api]);
         ttfb.observe(first_byte.as_secs_f64());
+        if status == 501 {
+            self.not_implemented.fetch_add(1, Ordering::Relaxed);
+        }
         match status {
             400..500 => self.client_errors.with_label_values(&[api]).inc(),
             500.. => self.server_errors.with_label_values(&[api]).inc(),

@@ -23,6 +23,8 @@ use crate::root_credential::mismatch_reason;
 
 /// The most buckets in each list, because tenants decide how many there are.
 const BUCKETS_MAX: usize = 1000;
+/// The number of metrics samples, of 10 seconds each, in which requests are counted.
+const RECENT_SAMPLES: usize = 3;
 
 /// A node's observations. The default of each field, which older releases imply, is no fault.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -30,6 +32,10 @@ const BUCKETS_MAX: usize = 1000;
 pub struct NodeFacts {
     /// The release that it runs.
     pub version: String,
+    /// The number of its S3 requests in the last 30 seconds.
+    pub recent_requests: u64,
+    /// How many of them ended with a server error other than 501.
+    pub recent_failures: u64,
     /// Whether it holds back S3 requests.
     pub is_frozen: bool,
     /// Whether it reaches too few drives to read every object.
@@ -123,8 +129,11 @@ impl LocalNode {
             let audit = &self.sources.sinks.audit;
             let webhooks = audit.webhooks().into_iter();
             let has_setup_failed = self.setup.lock().error.is_some();
+            let recent = |name| self.samples.recent_count(name, RECENT_SAMPLES);
             NodeFacts {
                 version: release::VERSION.to_owned(),
+                recent_requests: recent("requests"),
+                recent_failures: recent("serverErrors").saturating_sub(recent("notImplemented")),
                 is_frozen: *self.control.frozen().borrow(),
                 lacks_read_quorum,
                 write_error: sets_only.write_blocker().map(|cause| cause.to_string()),

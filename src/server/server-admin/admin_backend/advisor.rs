@@ -4,19 +4,21 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::AdminContext;
 use admin_api::response::{AdminResponse, json_response};
+use admin_api::{AdminContext, OidcProvider};
 use admin_types::advisor::{Check, Report};
 use admin_types::iam::PublicAccess;
 use admin_types::info::ServiceStatus;
 use cluster_state::{FormatLevel, Limit, weak_password_warning};
 use drive::{Drive, used_percent};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use membership::NodeDriveStatus;
 use proto::admin::FactsRequest;
 use s3_types::S3Error;
+use server_host::certs::trust::client_config;
 use server_node::drives::sharing::{Position, shared_disks, space_shares};
 use server_node::fault_tolerance;
+use server_node::reloadable::effective_config;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use types::NodeId;
@@ -30,8 +32,12 @@ use crate::advisor::facts::{DriveFacts, Facts, RolloutFacts};
 const FACTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the metric is refreshed.
 const METRIC_INTERVAL: Duration = Duration::from_secs(30);
-/// The checks that need [`report_for_caller`], and so have no metric.
-const CALLER_CHECKS: [Check; 2] = [Check::LdapOffline, Check::WeakRootPassword];
+/// The checks that run only for a request, and so have no metric.
+const CALLER_CHECKS: [Check; 3] = [
+    Check::LdapOffline,
+    Check::OidcOffline,
+    Check::WeakRootPassword,
+];
 
 /// Returns the current findings.
 pub(super) async fn handle(
@@ -42,7 +48,11 @@ pub(super) async fn handle(
         probe_ldap(ctx),
         admin.node.sources.notifier.refresh_states()
     );
-    json_response(&report_for_caller(admin.facts().await, &ldap, ctx))
+    json_response(&report_for_caller(
+        admin.facts_for_caller().await,
+        &ldap,
+        ctx,
+    ))
 }
 
 /// Adds the facts that only a request has, and evaluates them all.
@@ -73,8 +83,45 @@ impl ClusterAdmin {
         })
     }
 
+    /// Also contacts the OIDC providers, which the periodic refresh of every node must not.
+    pub(super) async fn facts_for_caller(&self) -> Facts {
+        let identity = effective_config(
+            &self.config,
+            &self.node.cluster_state.view().settings.current,
+        )
+        .identity;
+        let probes = identity.oidc.iter().map(|config| {
+            let host = config.discovery_url.host().unwrap_or_default().to_owned();
+            let provider = OidcProvider::new(config.clone(), client_config(&identity.ca_paths));
+            async move {
+                let is_online =
+                    matches!(timeout(FACTS_TIMEOUT, provider.probe()).await, Ok(Ok(())));
+                (!is_online).then_some(host)
+            }
+        });
+        let probes = join_all(probes);
+        let (facts, offline) = tokio::join!(self.facts(), probes);
+        Facts {
+            offline_oidc_hosts: offline.into_iter().flatten().collect(),
+            ..facts
+        }
+    }
+
+    fn quota_percents(&self) -> Vec<(String, u64)> {
+        let state = self.node.cluster_state.view();
+        let usage = self.node.usage.borrow();
+        let percent = |used: u64, limit: Option<u64>| used.saturating_mul(100).checked_div(limit?);
+        let buckets = state.buckets.iter().filter_map(|(name, bucket)| {
+            let used = usage.bytes(bucket.id()).charged;
+            let highest = percent(used.bytes, bucket.quota)
+                .max(percent(used.objects, bucket.object_quota))?;
+            Some((name.to_owned(), highest))
+        });
+        buckets.collect()
+    }
+
     /// Gathers the facts of all nodes. Needs no Raft quorum, and accesses no drive.
-    pub(super) async fn facts(&self) -> Facts {
+    async fn facts(&self) -> Facts {
         let node = &self.node;
         let (mut responses, public_buckets, sites) = tokio::join!(
             async {
@@ -101,6 +148,7 @@ impl ClusterAdmin {
             missing_shards: fault_tolerance::missing_shards(node),
             layout_warning: fault_tolerance::layout_warning(node),
             public_buckets: public_buckets.ok().flatten(),
+            quota_percents: self.quota_percents(),
             sites: sites.ok(),
             paused_jobs: state.jobs.controls.paused.clone(),
             drained_nodes: drained.map(|id| self.address(NodeId::new(*id))).collect(),

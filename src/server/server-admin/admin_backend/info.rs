@@ -33,7 +33,12 @@ pub(super) async fn info(
     admin: &ClusterAdmin,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let targets_and_facts = async { (admin.node.event_targets().await, admin.facts().await) };
+    let targets_and_facts = async {
+        (
+            admin.node.event_targets().await,
+            admin.facts_for_caller().await,
+        )
+    };
     let (mut info, (targets, facts)) = tokio::join!(server_info(admin, ctx), targets_and_facts);
     info.fault_tolerance = Some(fault_tolerance::remaining(&admin.node));
     info.drives_per_disk = Some(drives_per_disk(&admin.node.drive_reports()));

@@ -41,6 +41,10 @@ pub(crate) struct Facts {
     /// The size of the cluster state, relative to the limit for tenants.
     pub(crate) state_used_percent: u64,
     pub(crate) is_ldap_offline: bool,
+    /// The host names of the OIDC providers that do not respond.
+    pub(crate) offline_oidc_hosts: Vec<String>,
+    /// The buckets with a quota, and their use of the tighter limit in percent.
+    pub(crate) quota_percents: Vec<(String, u64)>,
     /// What is wrong with the root password. Set only if the caller is root.
     pub(crate) weak_password: Option<String>,
 }

@@ -121,6 +121,12 @@ const CASES: &[Case] = &[
         facts.node().lacks_raft_quorum = true
     }),
     (Check::Frozen, |facts| facts.node().is_frozen = true),
+    (Check::RequestsFailing, |facts| {
+        facts.node().recent_failures = 3
+    }),
+    (Check::QuotaReached, |facts| {
+        facts.quota_percents.push(("photos".into(), 90))
+    }),
     (Check::ObjectsDegraded, |facts| {
         facts.node().heal.unhealed = 1
     }),
@@ -184,6 +190,9 @@ const CASES: &[Case] = &[
         facts.node().key_error = Some("sealed".into())
     }),
     (Check::LdapOffline, |facts| facts.is_ldap_offline = true),
+    (Check::OidcOffline, |facts| {
+        facts.offline_oidc_hosts.push("login".into())
+    }),
     (Check::BacklogRejectsWrites, |facts| {
         facts.target().is_full = true
     }),

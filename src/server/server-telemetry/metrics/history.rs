@@ -3,6 +3,7 @@
 use std::array;
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use admin_types::history::MetricsSample;
@@ -18,8 +19,8 @@ use crate::metrics::process::ProcessStats;
 type Values = [f64; MetricsSample::NAMES.len()];
 
 /// How many of the first values are counters. The others are gauges.
-const COUNTERS: usize = 9;
-/// Maximum number of samples, which take 160 bytes each.
+const COUNTERS: usize = 10;
+/// Maximum number of samples, which take 168 bytes each.
 const SAMPLES_MAX: usize = (MetricsSample::RETENTION_SECS / MetricsSample::INTERVAL_SECS) as usize;
 
 /// The values of the counters and gauges at one moment.
@@ -62,6 +63,7 @@ impl MetricsReading {
                 process.cpu_seconds,
                 peers.received_bytes as f64,
                 peers.sent_bytes as f64,
+                metrics.not_implemented.load(Ordering::Relaxed) as f64,
                 process.resident_bytes as f64,
                 sum(|drive| drive.total_bytes.saturating_sub(drive.free_bytes)),
                 sum(|drive| drive.total_bytes),
@@ -102,6 +104,15 @@ impl SampleBuffer {
         let missing = SAMPLES_MAX - samples.len();
         samples.reserve_exact(missing);
         samples.push_back((time_secs, values));
+    }
+
+    /// Returns the increase of the counter `name` in the last `intervals` samples.
+    pub fn recent_count(&self, name: &str, intervals: usize) -> u64 {
+        let index = MetricsSample::NAMES.iter().position(|known| *known == name);
+        let samples = self.0.lock();
+        let recent = samples.iter().rev().take(intervals);
+        let rates: f64 = recent.filter_map(|(_, values)| values.get(index?)).sum();
+        (rates * MetricsSample::INTERVAL_SECS as f64).round() as u64
     }
 
     /// Returns the means over intervals of `step_secs`, starting at Unix time `since_secs`.

@@ -55,7 +55,7 @@ function HealthCard({ map, report }: { map: FaultToleranceMap; report?: AdvisorR
         {weakest && <StoneRing stones={weakest.drives.map(driveStone)} />}
         <div>
           <Status tone={tone}>{label}</Status>
-          <p>{map.summary}</p>
+          <p>{report?.healthy === false ? `Fault tolerance: ${map.summary}` : map.summary}</p>
         </div>
       </a>
       <Stat
