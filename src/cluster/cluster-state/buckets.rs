@@ -205,6 +205,11 @@ impl Bucket {
         self.quota.is_some() || self.object_quota.is_some()
     }
 
+    /// Returns whether the object ownership enables ACLs. They are off unless it is set.
+    pub fn has_acls(&self) -> bool {
+        self.ownership.is_some_and(ObjectOwnership::enables_acls)
+    }
+
     /// Returns the notification rules, if any.
     pub fn notification_rules(&self) -> &[NotificationRule] {
         self.notification.as_ref().map_or(&[], |rules| rules)

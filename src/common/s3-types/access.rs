@@ -79,6 +79,11 @@ pub enum ObjectOwnership {
 }
 
 impl ObjectOwnership {
+    /// Returns whether ACLs are stored and enforced under this setting.
+    pub fn enables_acls(self) -> bool {
+        self != Self::BucketOwnerEnforced
+    }
+
     /// Returns the name used in `x-amz-object-ownership` and in XML.
     pub fn as_str(self) -> &'static str {
         match self {
