@@ -132,6 +132,8 @@ require_cargo_tool() { # NAME VERSION
     PATH=$PATH:$prefix/bin
 }
 
+require_mdbook() { require_cargo_tool mdbook 0.5.2; }
+
 # Installs the other S3 servers and clients that some slow tests run.
 require_peers() {
     require_conda mc minio-client
