@@ -1,8 +1,9 @@
 /** The signed-in user, and hints about what that user may do. */
-import { signal } from "@preact/signals";
+import { type Signal, signal } from "@preact/signals";
 import { admin, requestJson, sessionEvents } from "./api/client";
 import { ignoreStatus } from "./api/error";
-import { closeAllDialogs, useQuery } from "./ui";
+import { folderOf } from "./api/objects";
+import { closeAllDialogs } from "./ui";
 
 /** A bucket or prefix to which the user has some access. */
 export interface LocationAccess {
@@ -95,20 +96,51 @@ export function s3Endpoint(): string {
   return config.value?.serverUrl ?? "";
 }
 
-/** Returns whether the user may perform an action that concerns no particular bucket. */
-export function may(action: string): boolean {
-  return session.value?.actions.includes(action) ?? false;
+/** A bucket, one of its folders, or the folder of an object. */
+export interface Scope {
+  bucket?: string;
+  prefix?: string;
+  key?: string;
 }
 
-/** Returns whether to offer an action. True until the server has responded: it is only a hint. */
-export function useMay(action: string, bucket?: string): boolean {
-  const { data } = useQuery(
-    async (signal) => {
-      if (!bucket) return undefined;
-      const json = { checks: [{ action, bucket }] };
-      return admin<{ allowed: boolean[] }>("POST", "access/check", { json, signal });
-    },
-    [action, bucket],
-  );
-  return bucket ? (data?.allowed[0] ?? true) : may(action);
+/** The scope of new buckets, and of the user's own password, access keys and share links. */
+export const OWN_ACCOUNT: Scope = {};
+
+/** The actions that may succeed. Undefined while they load, and null if the request failed. */
+type Hints = string[] | null | undefined;
+
+const hintCache = new Map<string, { loadedFor?: Session; hints: Signal<Hints> }>();
+
+/** Returns the hints of a scope. They load on first use, and again whenever the session does. */
+function hintsOf({ bucket, key = "", prefix = folderOf(key) }: Scope): Hints {
+  const current = session.value;
+  if (!current || current.provider === "root") return null;
+  const id = JSON.stringify([current.accessKey, bucket, prefix]);
+  const entry = hintCache.get(id) ?? { hints: signal<Hints>(undefined) };
+  if (entry.loadedFor !== current) {
+    hintCache.set(id, { ...entry, loadedFor: current });
+    admin<string[]>("GET", "access/hints", { query: { bucket, prefix } })
+      .catch(() => null)
+      .then((hints) => (entry.hints.value = hints));
+  }
+  return entry.hints.value;
+}
+
+/** Returns whether the results of `may` for a scope are still provisional. */
+export function isLoadingHints(scope: Scope): boolean {
+  return hintsOf(scope) === undefined;
+}
+
+/**
+ * Returns whether to offer an action, on the whole cluster or in a scope. A component that calls
+ * this renders again when the result changes. If the hints fail to load, everything is offered.
+ */
+export function may(action: string, scope?: Scope): boolean {
+  const hints = scope && hintsOf(scope);
+  return hints === null || (hints ?? session.value?.actions ?? []).includes(action);
+}
+
+/** Returns whether to offer any of several actions. */
+export function mayAny(actions: readonly string[], scope?: Scope): boolean {
+  return actions.some((action) => may(action, scope));
 }

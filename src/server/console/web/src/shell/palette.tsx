@@ -2,7 +2,7 @@
 import { Database, Folder, type LucideIcon, Plus, SunMoon } from "lucide-preact";
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { visible } from "../format";
-import { allowedDestinations } from "../navigation";
+import { allowedDestinations, allowedTabs } from "../navigation";
 import { href, navigate } from "../router";
 import { CreateBucketDialog } from "../screens/home/create-bucket";
 import { folderHref, pathHref } from "../screens/objects/paths";
@@ -38,13 +38,13 @@ export function usePaletteShortcut(): void {
 function findCommands(text: string): Command[] {
   const open = (url: string) => () => navigate(url);
   const commands: Command[] = [
-    ...allowedDestinations().flatMap(({ label, path, icon, views = {} }) => [
+    ...allowedDestinations().flatMap(({ label, path, icon }) => [
       { label, group: "Page", icon, run: open(href(path)) },
-      ...Object.entries(views).map(([path, view]) => ({
-        label: view,
+      ...allowedTabs(path).map((tab) => ({
+        label: tab.label,
         group: label,
         icon,
-        run: open(href(path)),
+        run: open(href(`${path}/${tab.id}`)),
       })),
     ]),
     {

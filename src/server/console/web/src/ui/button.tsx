@@ -6,6 +6,8 @@ interface ButtonProps {
   icon?: LucideIcon;
   busy?: boolean;
   disabled?: boolean;
+  /** Renders nothing, usually because the user may not perform the action. */
+  hidden?: boolean;
   /** Renders a link that looks like a button. */
   href?: string;
   download?: boolean;
@@ -29,6 +31,7 @@ export function Button(props: ButtonProps) {
     children,
     ...rest
   } = props;
+  if (rest.hidden) return null;
   const className = `button ${variant} ${children ? "" : "icon-only"}`;
   const icon = busy ? <LoaderCircle class="spin" /> : Icon && <Icon />;
   return href && !disabled ? (

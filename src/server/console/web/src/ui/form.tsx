@@ -17,8 +17,16 @@ export interface FormProps {
   success?: string;
   danger?: boolean;
   disabled?: boolean;
+  /** Shows the values to a user who may not change them. */
+  readOnly?: boolean;
   onCancel?: () => void;
   children?: ComponentChildren;
+}
+
+/** In a long form, a new error would be outside the scrolled area. */
+function revealError(element: HTMLElement | null): void {
+  element?.focus({ preventScroll: true });
+  element?.scrollIntoView({ block: "center" });
 }
 
 /** A form that reloads all queries on success, and keeps its input on failure. */
@@ -40,10 +48,20 @@ export function Form(props: FormProps) {
       setBusy(false);
     }
   };
+  if (props.readOnly)
+    return (
+      <fieldset class="stack read-only" disabled>
+        {props.children}
+      </fieldset>
+    );
   return (
     <form class="stack" onSubmit={submit}>
       {props.children}
-      {error !== undefined && <ErrorNotice error={error} />}
+      {error !== undefined && (
+        <div ref={revealError} class="form-error" tabIndex={-1}>
+          <ErrorNotice error={error} />
+        </div>
+      )}
       <div class="form-actions">
         {props.command && (
           <span class="form-command">

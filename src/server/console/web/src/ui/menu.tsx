@@ -5,16 +5,18 @@ export interface MenuItem {
   label: string;
   icon?: LucideIcon;
   danger?: boolean;
+  hidden?: boolean;
   onSelect: () => unknown;
 }
 
 const MARGIN_PX = 4;
 
-/** A button that opens a list of actions. Omits items that are `false` or undefined. */
+/** A button that opens a list of actions. Omits items that are hidden, `false` or undefined. */
 export function Menu({ label, items }: { label: string; items: (MenuItem | false | undefined)[] }) {
   const [open, setOpen] = useState(false);
   const trigger = useRef<HTMLButtonElement>(null);
   const popover = useRef<HTMLDivElement>(null);
+  const shown = items.filter((item): item is MenuItem => Boolean(item && !item.hidden));
 
   useLayoutEffect(() => {
     if (!trigger.current || !popover.current) return;
@@ -22,7 +24,8 @@ export function Menu({ label, items }: { label: string; items: (MenuItem | false
     if (!open) return;
     placeNextTo(popover.current, trigger.current.getBoundingClientRect());
     popover.current.querySelector("button")?.focus();
-  }, [open]);
+  }, [open, shown.length]);
+  if (shown.length === 0) return null;
 
   const select = (item: MenuItem) => {
     popover.current?.hidePopover();
@@ -49,21 +52,18 @@ export function Menu({ label, items }: { label: string; items: (MenuItem | false
         onKeyDown={moveFocus}
       >
         {open &&
-          items.map(
-            (item) =>
-              item && (
-                <button
-                  key={item.label}
-                  type="button"
-                  role="menuitem"
-                  class={item.danger ? "destructive" : ""}
-                  onClick={() => select(item)}
-                >
-                  {item.icon && <item.icon />}
-                  {item.label}
-                </button>
-              ),
-          )}
+          shown.map((item) => (
+            <button
+              key={item.label}
+              type="button"
+              role="menuitem"
+              class={item.danger ? "destructive" : ""}
+              onClick={() => select(item)}
+            >
+              {item.icon && <item.icon />}
+              {item.label}
+            </button>
+          ))}
       </div>
     </>
   );

@@ -4,7 +4,7 @@ import { type Pair, encodeTags, getTags, putTags } from "../../api/objects";
 import { parseVersioning } from "../../api/versioning";
 import { childText, escapeXml } from "../../api/xml";
 import { ALIAS, command, formatBytes, plural, visible } from "../../format";
-import { useMay } from "../../session";
+import { may } from "../../session";
 import {
   Async,
   Button,
@@ -60,7 +60,7 @@ export function General({ bucket }: { bucket: string }) {
     [bucket],
   );
   const tags = useQuery((signal) => getTags({ bucket }, signal), [bucket]);
-  const mayReadQuota = useMay("admin:GetBucketQuota");
+  const mayReadQuota = may("admin:GetBucketQuota");
   return (
     <>
       <Panel

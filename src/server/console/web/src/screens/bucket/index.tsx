@@ -2,7 +2,7 @@ import { FolderOpen, Plug } from "lucide-preact";
 import { visible } from "../../format";
 import { href, route } from "../../router";
 import { Button, Empty, openDialog } from "../../ui";
-import { type Tab, TabbedPage } from "../common/tabbed-page";
+import { TabbedPage } from "../common/tabbed-page";
 import { Access } from "./access";
 import { ConnectDialog } from "./connect";
 import { Cors } from "./cors";
@@ -14,21 +14,19 @@ import { BucketPublicBadge } from "./public-badge";
 import { Replication } from "./replication";
 import { Uploads } from "./uploads";
 
-const currentBucket = () => route.value.query.bucket ?? "";
-
-const TABS: Tab[] = [
-  { id: "general", label: "General", view: () => <General bucket={currentBucket()} /> },
-  { id: "access", label: "Access", view: () => <Access bucket={currentBucket()} /> },
-  { id: "policy", label: "Policy", view: () => <BucketPolicy bucket={currentBucket()} /> },
-  { id: "cors", label: "CORS", view: () => <Cors bucket={currentBucket()} /> },
-  { id: "lifecycle", label: "Lifecycle", view: () => <Lifecycle bucket={currentBucket()} /> },
-  { id: "events", label: "Events", view: () => <Events bucket={currentBucket()} /> },
-  { id: "replication", label: "Replication", view: () => <Replication bucket={currentBucket()} /> },
-  { id: "uploads", label: "Incomplete uploads", view: () => <Uploads bucket={currentBucket()} /> },
-];
+const VIEWS = {
+  general: General,
+  access: Access,
+  policy: BucketPolicy,
+  cors: Cors,
+  lifecycle: Lifecycle,
+  events: Events,
+  replication: Replication,
+  uploads: Uploads,
+};
 
 export default function BucketSettings() {
-  const bucket = currentBucket();
+  const { bucket } = route.value.query;
   if (!bucket)
     return (
       <Empty title="No bucket selected" action={<Button href={href("")}>Show buckets</Button>} />
@@ -48,8 +46,9 @@ export default function BucketSettings() {
     <TabbedPage
       title={visible(bucket)}
       subtitle="Bucket settings"
-      tabs={TABS}
-      query={{ bucket }}
+      section="bucket"
+      views={VIEWS}
+      bucket={bucket}
       actions={actions}
     />
   );

@@ -32,7 +32,13 @@ export function DetailHeading(props: {
 }
 
 /** A setting or task: its explanation on the left, its controls on the right. */
-export function Panel(props: { title: string; description: string; children: ComponentChildren }) {
+export function Panel(props: {
+  title: string;
+  description: string;
+  hidden?: boolean;
+  children: ComponentChildren;
+}) {
+  if (props.hidden) return null;
   return (
     <section class="setting-panel" aria-label={props.title}>
       <div>

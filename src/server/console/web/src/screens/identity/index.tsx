@@ -1,6 +1,6 @@
 import { route } from "../../router";
 import { Intro } from "../common/layout";
-import { type Tab, TabbedPage } from "../common/tabbed-page";
+import { TabbedPage } from "../common/tabbed-page";
 import { Explainer } from "../policy/explain";
 import { Groups } from "./groups";
 import { AllKeys } from "./keys";
@@ -9,18 +9,18 @@ import { Providers } from "./providers";
 import { Sessions } from "./sessions";
 import { Users } from "./users";
 
-const TABS: Tab[] = [
-  { id: "users", label: "Users", view: Users, action: "admin:ListUsers" },
-  { id: "groups", label: "Groups", view: Groups, action: "admin:ListGroups" },
-  { id: "policies", label: "Policies", view: Policies, action: "admin:ListUserPolicies" },
-  { id: "keys", label: "Access keys", view: AllKeys, action: "admin:ListUsers" },
-  { id: "sessions", label: "Sessions", view: Sessions, action: "admin:ListUsers" },
-  { id: "providers", label: "Providers", view: Providers, action: "admin:ConfigUpdate" },
-  { id: "explain", label: "Explain access", view: Explain },
-];
+const VIEWS = {
+  users: Users,
+  groups: Groups,
+  policies: Policies,
+  keys: AllKeys,
+  sessions: Sessions,
+  providers: Providers,
+  explain: Explain,
+};
 
 export default function Identity() {
-  return <TabbedPage title="Identity" tabs={TABS} />;
+  return <TabbedPage title="Identity" section="identity" views={VIEWS} />;
 }
 
 function Explain() {

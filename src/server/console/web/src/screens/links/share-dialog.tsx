@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import type { ObjectRef } from "../../api/objects";
 import { command, formatDate, formatDuration } from "../../format";
-import { session } from "../../session";
+import { may, type Scope, session } from "../../session";
 import {
   Button,
   CopyButton,
@@ -19,9 +19,9 @@ const DAY_SECS = 86_400;
 const LIFETIMES_SECS = [3600, ...[1, 7, 30, 90, 365].map((days) => days * DAY_SECS)];
 
 const FOLDER_KINDS = [
-  { value: "folder", label: "Browse and download" },
-  { value: "upload", label: "Upload only" },
-];
+  { value: "folder", label: "Browse and download", action: "s3:GetObject" },
+  { value: "upload", label: "Upload only", action: "s3:PutObject" },
+] as const;
 
 const CONSEQUENCES: Record<LinkKind, string> = {
   object: "download this object",
@@ -29,11 +29,20 @@ const CONSEQUENCES: Record<LinkKind, string> = {
   upload: "add and replace objects in this folder, but cannot list or read them",
 };
 
+/** Returns whether to offer a link to an object, or to a folder. */
+export function mayShare(scope: Scope, isFolder = false): boolean {
+  const hasAccess = may("s3:GetObject", scope) || (isFolder && may("s3:PutObject", scope));
+  return hasAccess && may("admin:CreateServiceAccount", scope);
+}
+
 /** Creates a link to an object, or to a folder if the key is empty or ends with a slash. */
 export function ShareDialog({ target }: { target: ObjectRef }) {
   const { bucket, key, versionId } = target;
   const maxSecs = session.value?.keyLifetimeMaxSecs ?? DAY_SECS;
-  const [kind, setKind] = useState<LinkKind>(key === "" || key.endsWith("/") ? "folder" : "object");
+  const [selected, setKind] = useState<LinkKind>("folder");
+  const isFolder = key === "" || key.endsWith("/");
+  const kinds = FOLDER_KINDS.filter(({ action }) => isFolder && may(action, target));
+  const kind = !isFolder ? "object" : kinds.length === 1 ? kinds[0]!.value : selected;
   const [lifetime, setLifetime] = useState(String(Math.min(7 * DAY_SECS, maxSecs)));
   const [description, setDescription] = useState("");
   const lifetimes = [...LIFETIMES_SECS.filter((secs) => secs < maxSecs), maxSecs];
@@ -61,8 +70,8 @@ export function ShareDialog({ target }: { target: ObjectRef }) {
       command={commandLine}
     >
       <p class="muted">Anyone with the link can {CONSEQUENCES[kind]}.</p>
-      {kind !== "object" && (
-        <Select label="Access" value={kind} onChange={setKind} options={FOLDER_KINDS} />
+      {kinds.length > 0 && (
+        <Select label="Access" value={kind} onChange={setKind} options={kinds} />
       )}
       <Select
         label="Expires after"

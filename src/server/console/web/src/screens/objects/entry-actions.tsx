@@ -13,8 +13,9 @@ import {
 import type { Entry } from "../../api/listing";
 import type { FolderRef } from "../../api/objects";
 import { formatCount } from "../../format";
+import { may, mayAny, session } from "../../session";
 import { Button, IconButton, Menu, type MenuItem, openDialog, runAction } from "../../ui";
-import { ShareDialog } from "../links/share-dialog";
+import { mayShare, ShareDialog } from "../links/share-dialog";
 import { CopyDialog, DeleteDialog, RenameDialog } from "./bulk-dialogs";
 import { downloadArchive, downloadObject } from "./downloads";
 import { FolderSizeDialog } from "./folder-dialogs";
@@ -23,21 +24,30 @@ import { undelete } from "./versions";
 
 export function folderMenuItems(folder: FolderRef): MenuItem[] {
   const { bucket, prefix } = folder;
+  const mayList = may("s3:ListBucket", folder);
   return [
-    { label: "Download as ZIP", icon: Download, onSelect: () => downloadArchive(folder) },
+    {
+      label: "Download as ZIP",
+      icon: Download,
+      hidden: !may("s3:GetObject", folder) || !mayList,
+      onSelect: () => downloadArchive(folder),
+    },
     {
       label: "Share folder",
       icon: Link,
+      hidden: !mayShare(folder, true),
       onSelect: () => openDialog(<ShareDialog target={{ bucket, key: prefix }} />),
     },
     {
       label: "Calculate size",
       icon: Calculator,
+      hidden: !mayList,
       onSelect: () => openDialog(<FolderSizeDialog folder={folder} />),
     },
     {
       label: prefix ? "Delete folder" : "Empty bucket",
       icon: Trash2,
+      hidden: !may("s3:DeleteObject", folder) || !mayList,
       danger: true,
       onSelect: () =>
         openDialog(<DeleteDialog bucket={bucket} entries={[{ kind: "folder", key: prefix }]} />),
@@ -45,21 +55,30 @@ export function folderMenuItems(folder: FolderRef): MenuItem[] {
   ];
 }
 
+function mayMove(folder: FolderRef): boolean {
+  return may("s3:GetObject", folder) && may("s3:DeleteObject", folder);
+}
+
 function bulkMenuItems(folder: FolderRef, entries: Entry[]): MenuItem[] {
+  const hasDestination =
+    may("s3:PutObject", folder) || session.value?.locations.some(({ write }) => write);
   return [
     {
       label: "Copy to…",
       icon: Copy,
+      hidden: !may("s3:GetObject", folder) || !hasDestination,
       onSelect: () => openDialog(<CopyDialog {...folder} entries={entries} />),
     },
     {
       label: "Move to…",
       icon: FolderInput,
+      hidden: !mayMove(folder) || !hasDestination,
       onSelect: () => openDialog(<CopyDialog {...folder} entries={entries} move />),
     },
     {
       label: "Delete",
       icon: Trash2,
+      hidden: !mayAny(["s3:DeleteObject", "s3:DeleteObjectVersion"], folder),
       danger: true,
       onSelect: () => openDialog(<DeleteDialog bucket={folder.bucket} entries={entries} />),
     },
@@ -82,6 +101,7 @@ export function EntryActions({ folder, entry, historical }: EntryActionsProps) {
     return (
       <IconButton
         icon={Undo2}
+        hidden={!may("s3:DeleteObjectVersion", folder)}
         label={`Undelete ${name}`}
         onClick={() => runAction(() => undelete(bucket, key), `Undeleted ${name}`)}
       />
@@ -92,18 +112,25 @@ export function EntryActions({ folder, entry, historical }: EntryActionsProps) {
   const subfolder = kind === "folder" && { bucket, prefix: key };
   const download = () => (subfolder ? downloadArchive(subfolder) : downloadObject(target));
   const share = () => openDialog(<ShareDialog target={target} />);
+  const isReadable = may(historical ? "s3:GetObjectVersion" : "s3:GetObject", folder);
+  const isShareable = mayShare(folder, kind === "folder");
   return (
     <>
       <span class="entry-shortcuts">
-        <IconButton icon={Download} label={`Download ${name}`} onClick={download} />
-        <IconButton icon={Link} label={`Share ${name}`} onClick={share} />
+        <IconButton
+          icon={Download}
+          label={`Download ${name}`}
+          hidden={!isReadable}
+          onClick={download}
+        />
+        <IconButton icon={Link} label={`Share ${name}`} hidden={!isShareable} onClick={share} />
       </span>
       {!historical && (
         <Menu
           label={`Actions for ${name}`}
           items={[
-            { label: "Download", icon: Download, onSelect: download },
-            { label: "Share", icon: Link, onSelect: share },
+            { label: "Download", icon: Download, hidden: !isReadable, onSelect: download },
+            { label: "Share", icon: Link, hidden: !isShareable, onSelect: share },
             subfolder && {
               label: "Calculate size",
               icon: Calculator,
@@ -112,6 +139,7 @@ export function EntryActions({ folder, entry, historical }: EntryActionsProps) {
             {
               label: "Rename",
               icon: Pencil,
+              hidden: !mayMove(folder) || !may("s3:PutObject", folder),
               onSelect: () => openDialog(<RenameDialog bucket={bucket} entry={entry} />),
             },
             ...bulkMenuItems(folder, [entry]),
@@ -141,11 +169,16 @@ export function SelectionBar({
     <div class="table-bar selection-bar">
       <IconButton icon={X} label="Clear selection" onClick={onClear} />
       <strong>{formatCount(entries.length)} selected</strong>
-      <Button icon={Download} disabled={existing.length === 0} onClick={download}>
+      <Button
+        icon={Download}
+        hidden={!may("s3:GetObject", folder)}
+        disabled={existing.length === 0}
+        onClick={download}
+      >
         Download as ZIP
       </Button>
-      {bulkMenuItems(folder, entries).map(({ label, icon, onSelect }) => (
-        <Button key={label} icon={icon} onClick={onSelect}>
+      {bulkMenuItems(folder, entries).map(({ label, icon, hidden, onSelect }) => (
+        <Button key={label} icon={icon} hidden={hidden} onClick={onSelect}>
           {label}
         </Button>
       ))}

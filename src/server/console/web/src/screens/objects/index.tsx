@@ -10,8 +10,9 @@ import { hasStatus } from "../../api/error";
 import { type Entry, listAsOf, listObjects } from "../../api/listing";
 import { folderOf, type FolderRef } from "../../api/objects";
 import { visible } from "../../format";
+import { allowedTabs } from "../../navigation";
 import { href, navigate, route } from "../../router";
-import { session } from "../../session";
+import { may } from "../../session";
 import { DropTarget, pickAndUpload } from "../../transfers/drop-target";
 import {
   Async,
@@ -24,6 +25,7 @@ import {
   useDocumentTitle,
 } from "../../ui";
 import { Home } from "../home";
+import { DeniedFolder } from "./denied-folder";
 import { DetailsPanel } from "./details";
 import { EntryActions, folderMenuItems, SelectionBar } from "./entry-actions";
 import { EntryList } from "./entry-list";
@@ -59,7 +61,7 @@ export function Objects() {
           />
         )}
       </div>
-      {!asOf && <DropTarget folder={folder} />}
+      {!asOf && may("s3:PutObject", folder) && <DropTarget folder={folder} />}
     </div>
   );
 }
@@ -72,7 +74,12 @@ function FolderActions({ folder, historical }: { folder: FolderRef; historical: 
   };
   return (
     <div class="row">
-      <IconButton icon={Settings} label="Bucket settings" href={href("bucket", { bucket })} />
+      <IconButton
+        icon={Settings}
+        label="Bucket settings"
+        hidden={allowedTabs("bucket", folder).length === 0}
+        href={href("bucket", { bucket })}
+      />
       <Button icon={Plug} onClick={() => runAction(connect)}>
         Connect
       </Button>
@@ -83,9 +90,10 @@ function FolderActions({ folder, historical }: { folder: FolderRef; historical: 
 
 /** The actions on the current objects of a folder, which a view of the past must not offer. */
 function CurrentFolderActions({ folder }: { folder: FolderRef }) {
+  const hidden = !may("s3:PutObject", folder);
   return (
     <>
-      <Button variant="primary" icon={Upload} onClick={() => pickAndUpload(folder)}>
+      <Button variant="primary" icon={Upload} hidden={hidden} onClick={() => pickAndUpload(folder)}>
         Upload
       </Button>
       <Menu
@@ -94,24 +102,19 @@ function CurrentFolderActions({ folder }: { folder: FolderRef }) {
           {
             label: "Upload folder",
             icon: FolderUp,
+            hidden,
             onSelect: () => pickAndUpload(folder, { folder: true }),
           },
           {
             label: "New folder",
             icon: FolderPlus,
+            hidden,
             onSelect: () => openDialog(<NewFolderDialog parent={folder} />),
           },
           ...folderMenuItems(folder),
         ]}
       />
     </>
-  );
-}
-
-function hasAccess({ bucket, prefix }: FolderRef, kind: "read" | "write"): boolean {
-  const locations = session.value?.locations ?? [];
-  return locations.some(
-    (access) => access[kind] && access.bucket === bucket && prefix.startsWith(access.prefix),
   );
 }
 
@@ -150,7 +153,7 @@ function FolderContents({ folder }: { folder: FolderRef }) {
     <Empty icon={FolderOpen} title="No objects">
       {asOf
         ? "This folder has no version from before that time."
-        : "Drop files or folders here to upload them."}
+        : may("s3:PutObject", folder) && "Drop files or folders here to upload them."}
     </Empty>
   );
   // Bulk actions apply to current objects, so a view of the past has no selection.
@@ -161,33 +164,27 @@ function FolderContents({ folder }: { folder: FolderRef }) {
       {selected.length > 0 ? (
         <SelectionBar folder={folder} entries={selected} onClear={() => setKeys(new Set())} />
       ) : (
-        <ViewBar />
+        <ViewBar folder={folder} />
       )}
-      <Async query={query}>
-        {(listing) => (
-          <EntryList
-            listing={listing}
-            prefix={prefix}
-            empty={empty}
-            entryHref={entryHref}
-            renderActions={(entry) => (
-              <EntryActions folder={folder} entry={entry} historical={Boolean(asOf)} />
-            )}
-            activeKey={activeKey}
-            searching={recursive}
-            selection={selection}
-          />
-        )}
-      </Async>
-      {!asOf && hasStatus(query.error, 403) && hasAccess(folder, "write") && (
-        <Empty icon={Upload} title="You can still upload">
-          Drop files or folders here. Your policies do not allow this listing.
-        </Empty>
-      )}
-      {hasStatus(query.error, 403) && hasAccess(folder, "read") && !hasAccess(folder, "write") && (
-        <Empty title="Your policies allow downloads by name only">
-          Browsing needs s3:ListBucket, which the built-in readonly policy does not include.
-        </Empty>
+      {hasStatus(query.error, 403) && !asOf && !deleted && !search ? (
+        <DeniedFolder folder={folder} error={query.error} />
+      ) : (
+        <Async query={query}>
+          {(listing) => (
+            <EntryList
+              listing={listing}
+              prefix={prefix}
+              empty={empty}
+              entryHref={entryHref}
+              renderActions={(entry) => (
+                <EntryActions folder={folder} entry={entry} historical={Boolean(asOf)} />
+              )}
+              activeKey={activeKey}
+              searching={recursive}
+              selection={selection}
+            />
+          )}
+        </Async>
       )}
     </div>
   );

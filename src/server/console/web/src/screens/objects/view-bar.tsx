@@ -1,7 +1,9 @@
 import { CalendarClock, FileX, RefreshCw, X } from "lucide-preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import type { FolderRef } from "../../api/objects";
 import { formatDate } from "../../format";
 import { navigate, type QueryParameters, route } from "../../router";
+import { may } from "../../session";
 import {
   Button,
   Checkbox,
@@ -21,7 +23,8 @@ function changeView(changes: QueryParameters): void {
 }
 
 /** The controls that select which entries of a folder are listed. */
-export function ViewBar() {
+export function ViewBar({ folder }: { folder: FolderRef }) {
+  const hasHistory = may("s3:ListBucketVersions", folder);
   const { search = "", deep, deleted, asOf } = route.value.query;
   const [text, setText] = useState(search);
   const submitted = useRef(search);
@@ -53,6 +56,7 @@ export function ViewBar() {
         <Button
           variant="ghost"
           icon={FileX}
+          hidden={!hasHistory && !deleted}
           aria-pressed={Boolean(deleted)}
           onClick={() => changeView({ deleted: deleted ? undefined : 1 })}
         >
@@ -70,6 +74,7 @@ export function ViewBar() {
         ) : (
           <IconButton
             icon={CalendarClock}
+            hidden={!hasHistory}
             label="View as of a date"
             onClick={() => openDialog(<AsOfDialog />)}
           />

@@ -1,5 +1,5 @@
 import { Panel } from "../common/layout";
-import { type Tab, TabbedPage } from "../common/tabbed-page";
+import { TabbedPage } from "../common/tabbed-page";
 import { Archives } from "./archives";
 import { General } from "./general";
 import { History } from "./history";
@@ -10,20 +10,20 @@ import { Security } from "./security";
 import { Standby } from "./standby";
 import { Targets } from "./targets";
 
-const TABS: Tab[] = [
-  { id: "general", label: "General", view: General, action: "admin:ConfigUpdate" },
-  { id: "audit", label: "Audit and logs", view: Webhooks, action: "admin:ConfigUpdate" },
-  { id: "events", label: "Notifications", view: Notifications, action: "admin:ServerInfo" },
-  { id: "keys", label: "Master keys", view: MasterKeys, action: "kms:Status" },
-  { id: "security", label: "Security", view: Security, action: "admin:ConfigUpdate" },
-  { id: "export", label: "Export and import", view: Archives },
-  { id: "standby", label: "Standby site", view: Standby, action: "admin:ServerInfo" },
-  { id: "migrate", label: "Migration", view: Migration, action: "admin:ServerInfo" },
-  { id: "history", label: "History", view: History, action: "admin:ConfigUpdate" },
-];
+const VIEWS = {
+  general: General,
+  audit: Webhooks,
+  events: Notifications,
+  keys: MasterKeys,
+  security: Security,
+  export: Archives,
+  standby: Standby,
+  migrate: Migration,
+  history: History,
+};
 
 export default function Settings() {
-  return <TabbedPage title="Settings" tabs={TABS} />;
+  return <TabbedPage title="Settings" section="settings" views={VIEWS} />;
 }
 
 function Webhooks() {
