@@ -39,14 +39,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Args, CommandFactory, Parser, Subcommand};
-use clap_complete::{Shell, generate};
+use clap::{Args, Parser, Subcommand};
+use clap_complete::Shell;
 use http::{HeaderName, HeaderValue};
 use s3_client::{HostOverride, SseRules, now};
 use types::Timestamp;
 
 use crate::commands::admin::keys::parse_date;
 use crate::error::Error;
+use crate::help::{completion, reference};
 use crate::list::ListMode;
 use crate::session::Session;
 
@@ -67,6 +68,7 @@ pub(crate) struct Cli {
 
 /// Flags accepted by every command.
 #[derive(Args)]
+#[command(next_help_heading = "Global options")]
 pub(crate) struct GlobalArgs {
     /// Directory that contains config.json (default: ~/.mc).
     #[arg(
@@ -230,10 +232,24 @@ pub(crate) enum Command {
     Ping(health::PingArgs),
     /// Replace this program with a newer, signed release.
     Update(update::SelfUpdateArgs),
-    /// Print a shell completion script: `source <(sarsen completion bash)`.
+    /// Print a shell script that completes commands, aliases and remote paths.
     Completion {
         /// Shell to generate the script for.
         shell: Shell,
+    },
+    /// Print the completions of a command line, for the completion scripts.
+    #[command(name = "__complete", hide = true)]
+    Complete {
+        /// The command line up to the cursor.
+        line: String,
+        /// The text that Bash replaces.
+        bash_word: Option<String>,
+    },
+    /// Write the command reference as Markdown pages.
+    #[command(hide = true)]
+    Reference {
+        /// Output directory.
+        directory: PathBuf,
     },
 }
 
@@ -261,7 +277,11 @@ impl Command {
         )
     }
 
-    pub(crate) async fn run(self, mut session: Session) -> Result<(), Error> {
+    pub(crate) async fn run(
+        self,
+        mut session: Session,
+        server: clap::Command,
+    ) -> Result<(), Error> {
         match self {
             Self::Alias(subcommand)
             | Self::Config(alias::LegacyConfigCommand::Host(subcommand)) => {
@@ -325,12 +345,11 @@ impl Command {
             Self::Ready(ready) => ready.run(&session).await,
             Self::Ping(ping) => ping.run(&session).await,
             Self::Update(update) => update.run(&session).await,
-            Self::Completion { shell } => {
-                let program = session.program.as_str();
-                let mut script = Vec::new();
-                generate(shell, &mut Cli::command(), program, &mut script);
-                session.output.print_line(String::from_utf8_lossy(&script))
+            Self::Completion { shell } => completion::print_script(&session, shell, server),
+            Self::Complete { line, bash_word } => {
+                completion::print_candidates(&session, &line, bash_word.as_deref(), server).await
             }
+            Self::Reference { directory } => reference::write(&directory, server),
         }
     }
 
@@ -467,6 +486,8 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
+
+    use clap::CommandFactory;
 
     use super::*;
 

@@ -12,6 +12,11 @@ pub(crate) enum Error {
     /// The command cannot run as given. The message explains what to change.
     #[error("{0}")]
     Usage(String),
+    /// A remote path starts with a name that is not configured.
+    #[error(
+        "unknown alias `{0}`: check `alias list`, or add it with `alias set {0} URL KEY SECRET`"
+    )]
+    UnknownAlias(String),
     /// A local file operation failed.
     #[error("`{}`: {source}", path.display())]
     File {

@@ -10,7 +10,8 @@
 //! ```no_run
 //! let arguments: Vec<_> = std::env::args_os().collect();
 //! if cli::is_client_command(&arguments) {
-//!     let _exit_code = cli::run(&arguments, &std::env::vars().collect());
+//!     let server = clap::Command::new("sarsen");
+//!     let _exit_code = cli::run(&arguments, &std::env::vars().collect(), server);
 //! }
 //! ```
 
@@ -25,6 +26,7 @@ mod copy;
 mod delete;
 mod error;
 mod file_attrs;
+mod help;
 mod input;
 mod list;
 mod location;
@@ -41,4 +43,6 @@ mod sse;
 mod tags;
 mod upload;
 
-pub use run::{command_summary, is_client_command, run};
+pub use help::examples::find_example_errors;
+pub use help::extend_server_help;
+pub use run::{is_client_command, run};

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Arg, CommandFactory, FromArgMatches};
+use clap::{CommandFactory, FromArgMatches};
 use parking_lot::Mutex;
 use s3_client::{TlsVerification, TransportOptions};
 use support::RateLimiter;
@@ -15,6 +15,7 @@ use tokio::runtime::Runtime;
 use crate::commands::{Cli, GlobalArgs};
 use crate::config::Config;
 use crate::error::Error;
+use crate::help::{self, takes_value};
 use crate::output::Output;
 use crate::session::Session;
 
@@ -42,53 +43,33 @@ pub fn is_client_command(arguments: &[OsString]) -> bool {
     false
 }
 
-/// Returns whether `flag` is a spelling of `option` and consumes the next argument.
-fn takes_value(option: &Arg, flag: &str) -> bool {
-    let longs = option
-        .get_long()
-        .into_iter()
-        .chain(option.get_all_aliases().into_iter().flatten());
-    let short = option.get_short().map(|short| format!("-{short}"));
-    let mut spellings = longs.map(|long| format!("--{long}")).chain(short);
-    option.get_action().takes_values() && spellings.any(|spelling| spelling == flag)
-}
-
-/// Returns the client's commands with their descriptions, one per line, for `--help`.
-pub fn command_summary() -> String {
-    let cli = Cli::command();
-    let commands = cli
-        .get_subcommands()
-        .filter(|command| !command.is_hide_set());
-    let lines = commands.map(|command| {
-        let about = command
-            .get_about()
-            .map(ToString::to_string)
-            .unwrap_or_default();
-        format!("  {:10} {about}", command.get_name())
-    });
-    lines.collect::<Vec<_>>().join("\n")
-}
-
 /// Runs a client command and returns its exit code. `arguments` starts with the program name.
+/// `server` is the parser of the server's commands, for completion and the command reference.
 ///
 /// Creates its own Tokio runtime, so it must not be called from async code.
-pub fn run(arguments: &[OsString], env_vars: &BTreeMap<String, String>) -> ExitCode {
+pub fn run(
+    arguments: &[OsString],
+    env_vars: &BTreeMap<String, String>,
+    server: clap::Command,
+) -> ExitCode {
     let program = program_name(arguments);
-    let cli = Cli::command().bin_name(program.clone());
-    let parsed = cli
+    let cli = || Cli::command().bin_name(program.clone());
+    let parsed = cli()
         .try_get_matches_from(arguments)
+        .or_else(|_| help::extend(cli()).try_get_matches_from(arguments))
         .and_then(|matches| Cli::from_arg_matches(&matches));
     let parsed = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
             // A failure to print cannot be reported.
             let _ = error.print();
+            print_suggestion(&program, arguments);
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
     let output = output_options(&parsed, env_vars);
     let result = new_session(&program, &parsed.global, output, env_vars)
-        .and_then(|session| Runtime::new()?.block_on(parsed.command.run(session)));
+        .and_then(|session| Runtime::new()?.block_on(parsed.command.run(session, server)));
     match result {
         Ok(()) => ExitCode::SUCCESS,
         // A reader such as `head` may close the pipe early.
@@ -97,8 +78,20 @@ pub fn run(arguments: &[OsString], env_vars: &BTreeMap<String, String>) -> ExitC
         Err(Error::PartialFailure(1)) => ExitCode::FAILURE,
         Err(error) => {
             output.print_error(&program, &error);
+            if matches!(error, Error::UnknownAlias(_)) {
+                print_suggestion(&program, arguments);
+            }
             ExitCode::FAILURE
         }
+    }
+}
+
+fn print_suggestion(program: &str, arguments: &[OsString]) {
+    let words = arguments
+        .iter()
+        .map(|word| word.to_string_lossy().into_owned());
+    if let Some(suggestion) = help::suggest_subcommand(&words.collect::<Vec<_>>()) {
+        Output::print_warning(program, &suggestion);
     }
 }
 
@@ -208,8 +201,6 @@ mod tests {
         ] {
             assert!(is_client_command(&split_args(text)), "{text}");
         }
-        assert!(command_summary().contains("  cp         Copy objects"));
-        assert!(!command_summary().contains("config"));
     }
 
     #[test]

@@ -75,10 +75,7 @@ impl Session {
             Location::Remote(remote) => Ok(remote),
             Location::Local(_) => {
                 let name = text.split('/').next().unwrap_or_default();
-                Err(Error::Usage(format!(
-                    "unknown alias `{name}`: check `alias list`, or add it with `alias set \
-                     {name} URL KEY SECRET`"
-                )))
+                Err(Error::UnknownAlias(name.to_owned()))
             }
         }
     }

@@ -84,7 +84,7 @@ impl fmt::Display for RemoteNode {
 
 /// Parses the command line, including the program name, and the environment.
 ///
-/// `client_commands` is the list of client commands that `--help` prints.
+/// `extend_help` adds examples and the client commands before help or a usage error is rendered.
 ///
 /// # Errors
 ///
@@ -93,9 +93,9 @@ impl fmt::Display for RemoteNode {
 pub fn read(
     arguments: impl IntoIterator<Item = OsString>,
     environment: &dyn Environment,
-    client_commands: &str,
+    extend_help: fn(clap::Command) -> clap::Command,
 ) -> Result<Command, Error> {
-    let line = flags::parse(arguments, client_commands)?;
+    let line = flags::parse(arguments, extend_help)?;
     let vars = Variables::new(environment, Path::new(SECRETS_DIR))?;
     let consent = |accepted| {
         if accepted {
@@ -219,7 +219,7 @@ mod tests {
         let variables = variables.map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let variables: BTreeMap<String, String> = variables.collect();
         let line = ["sarsen", "cluster-state", "backup", node, "to"].map(OsString::from);
-        read(line, &variables, "").map_err(|error| error.to_string())
+        read(line, &variables, |parser| parser).map_err(|error| error.to_string())
     }
 
     #[test]

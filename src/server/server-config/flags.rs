@@ -21,15 +21,7 @@ Environment (MINIO_ is accepted in place of SARSEN_):
   SARSEN_PROMETHEUS_AUTH_TYPE    jwt or public [default: jwt]
   SARSEN_LOG                     Log filter, such as info,store=debug [default: info]
   SARSEN_CONFIG_ENV_FILE         File with more variables, as NAME=VALUE lines
-  See docs/reference/configuration.md for all variables.
-
-Examples:
-  One drive, without redundancy:
-    sarsen server /data
-  One node with four drives:
-    sarsen server '/mnt/drive{1...4}'
-  Four nodes (use the same command and root credential on each):
-    sarsen server 'http://node{1...4}:9000/mnt/drive{1...4}'";
+  See docs/reference/configuration.md for all variables.";
 
 /// An erasure-coded, S3-compatible object store.
 #[derive(Debug, Parser)]
@@ -125,6 +117,7 @@ pub(crate) enum ClusterStateFlags {
 
 /// Flags that are accepted before or after the subcommand.
 #[derive(Debug, Clone, Args)]
+#[command(next_help_heading = "Global server options")]
 pub(crate) struct CommonFlags {
     /// Directory of TLS certificates: public.crt, private.key, CAs/, and one more pair in each
     /// sub-directory.
@@ -220,7 +213,7 @@ pub(crate) struct Flags {
 /// Parses the arguments, including the program name.
 pub(crate) fn parse(
     arguments: impl IntoIterator<Item = OsString>,
-    client_commands: &str,
+    extend_help: fn(clap::Command) -> clap::Command,
 ) -> Result<ParsedArgs, Error> {
     let arguments: Vec<OsString> = arguments.into_iter().collect();
     if arguments.len() < 2 {
@@ -237,11 +230,10 @@ pub(crate) fn parse(
         }
         _ => Error::Usage(one_line(&error.to_string())),
     };
-    let client = format!("Client commands, for Sarsen or any other S3 server:\n{client_commands}");
-    let parser = CommandLine::command()
-        .mut_subcommand("server", with_ignored_flags)
-        .after_help(client);
-    let matches = parser.try_get_matches_from(arguments).map_err(map_error)?;
+    let matches = parser().try_get_matches_from(&arguments).map_err(|error| {
+        let extended = extend_help(parser()).try_get_matches_from(&arguments);
+        map_error(extended.err().unwrap_or(error))
+    })?;
     let is_present = |name: &&str| {
         let server = matches.subcommand_matches("server");
         server.and_then(|server| server.value_source(name)) == Some(ValueSource::CommandLine)
@@ -269,6 +261,11 @@ pub(crate) fn parse(
     })
 }
 
+/// Returns the parser of the server's commands.
+pub fn parser() -> clap::Command {
+    CommandLine::command().mut_subcommand("server", with_ignored_flags)
+}
+
 fn with_ignored_flags(server: clap::Command) -> clap::Command {
     let hidden = |name: &'static str| Arg::new(name).long(name).hide(true);
     let switch = |name| hidden(name).action(ArgAction::SetTrue);
@@ -293,7 +290,7 @@ mod tests {
     use super::*;
 
     fn read(line: &str) -> Result<Flags, Error> {
-        match parse(line.split_whitespace().map(OsString::from), "")? {
+        match parse(line.split_whitespace().map(OsString::from), |parser| parser)? {
             ParsedArgs::Server(flags) => Ok(flags),
             _ => panic!("{line} is not a server command"),
         }
@@ -301,8 +298,7 @@ mod tests {
 
     #[test]
     fn clap_definition_is_valid() {
-        let parser = CommandLine::command().mut_subcommand("server", with_ignored_flags);
-        parser.debug_assert();
+        parser().debug_assert();
     }
 
     #[test]

@@ -45,6 +45,7 @@ pub use drives::Pool;
 pub use environment::{Environment, ProcessEnvironment};
 pub use error::Error;
 use flags::Flags;
+pub use flags::parser;
 pub use identity::IdentityConfig;
 pub use keys::KmsConfig;
 use lifecycle::DayLength;
@@ -386,7 +387,7 @@ pub fn load(
     arguments: impl IntoIterator<Item = std::ffi::OsString>,
     environment: &dyn Environment,
 ) -> Result<Config, Error> {
-    match read(arguments, environment, "")? {
+    match read(arguments, environment, |parser| parser)? {
         Command::Serve(config) => Ok(*config),
         other => panic!("{other:?} is not a server command"),
     }

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use server::run;
 use server_admin::update::Process;
-use server_config::{Error as ConfigError, ProcessEnvironment, read};
+use server_config::{Error as ConfigError, ProcessEnvironment, parser, read};
 use server_host::allocator::ZeroizingAllocator;
 use server_telemetry::log_writer::write_with_timeout;
 
@@ -20,7 +20,7 @@ fn main() -> ExitCode {
         let text = |(name, value): (OsString, OsString)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         };
-        return cli::run(&arguments, &vars_os().filter_map(text).collect());
+        return cli::run(&arguments, &vars_os().filter_map(text).collect(), parser());
     }
     let process = match Process::inherit() {
         Ok(process) => process,
@@ -29,7 +29,7 @@ fn main() -> ExitCode {
     if let Some(exit) = process.supervise() {
         return exit.unwrap_or_else(|error| fail(&format!("cannot restart: {error}"), 1));
     }
-    let command = match read(arguments, &ProcessEnvironment, &cli::command_summary()) {
+    let command = match read(arguments, &ProcessEnvironment, cli::extend_server_help) {
         Ok(command) => command,
         Err(ConfigError::Help(text)) => {
             // A closed pipe, as with `head`, is not an error.

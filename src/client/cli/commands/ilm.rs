@@ -18,6 +18,7 @@ use crate::session::Session;
 
 /// Subcommands of `ilm`. Older versions of `mc` omit the word `rule`.
 #[derive(Subcommand)]
+#[command(mut_subcommands = hide_legacy)]
 pub(crate) enum IlmCommand {
     /// Manage the rules that expire objects.
     #[command(subcommand)]
@@ -118,6 +119,11 @@ pub(crate) struct RemoveArgs {
     force: bool,
     /// ALIAS/BUCKET.
     path: String,
+}
+
+fn hide_legacy(command: clap::Command) -> clap::Command {
+    let is_legacy = RuleCommand::has_subcommand(command.get_name());
+    command.hide(is_legacy)
 }
 
 impl IlmCommand {

@@ -118,6 +118,12 @@ fn help_goes_to_standard_output() {
     );
 }
 
+#[test]
+fn every_command_has_an_example_that_parses() {
+    let errors = cli::find_example_errors(server_config::parser());
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+}
+
 struct Running {
     child: Child,
     address: String,

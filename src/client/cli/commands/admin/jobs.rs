@@ -33,16 +33,10 @@ enum JobsCommand {
         alias: String,
     },
     /// Pause a job on all nodes. It stays paused across restarts.
-    ///
-    /// Example: sarsen admin jobs pause mycluster scrub
     Pause(Selection),
     /// Resume a paused job.
-    ///
-    /// Example: sarsen admin jobs resume mycluster scrub
     Resume(Selection),
     /// Set the percentage of time that a job may work.
-    ///
-    /// Example: sarsen admin jobs speed mycluster heal 100
     Speed {
         #[command(flatten)]
         selection: Selection,
@@ -51,8 +45,6 @@ enum JobsCommand {
         percent: Percent,
     },
     /// Limit the sum of the speeds of each node's working jobs.
-    ///
-    /// Example: sarsen admin jobs budget mycluster 30
     Budget {
         /// Server alias.
         alias: String,

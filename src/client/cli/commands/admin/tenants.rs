@@ -17,8 +17,6 @@ use crate::session::Session;
 #[derive(Subcommand)]
 pub(crate) enum LimitCommand {
     /// Replace the limits of a user or bucket. They apply to all nodes together.
-    ///
-    /// Example: sarsen admin limit set mycluster --user ann --requests 200 --bandwidth 50MiB
     #[command(group = ArgGroup::new("limits").required(true).multiple(true))]
     Set {
         /// Server alias.
