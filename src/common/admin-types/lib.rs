@@ -27,6 +27,7 @@ pub mod access_keys;
 pub mod advisor;
 pub mod batch;
 pub mod buckets;
+pub mod bulk;
 pub mod config;
 pub mod damage;
 pub mod diagnostics;
