@@ -115,6 +115,8 @@ ADMIN = [
     ("POST", "idp/ldap/policy/detach", "", "UpdatePolicyAssociation AttachUserOrGroupPolicy"),
     ("GET", "idp/ldap/policy-entities", "", "ListGroups ListUsers ListUserPolicies"),
     ("GET", "idp/ldap/list-access-keys", "userDN=nobody", "ListServiceAccounts"),
+    ("GET", "idp/ldap/list-access-keys-bulk", "all=true", "ListUsers +ListServiceAccounts"),
+    ("PUT", "idp/ldap/add-service-account", "", "own CreateServiceAccount"),
     ("PUT", "update-group-members", "", "AddUserToGroup RemoveUserFromGroup"),
     ("GET", "group", "group=none", "GetGroup"),
     ("GET", "groups", "", "ListGroups"),

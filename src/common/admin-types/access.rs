@@ -7,6 +7,7 @@ use serde_json::Value;
 
 /// The response of `GET whoami`.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct CallerInfo {
     /// The user that owns the signing credential, or root's access key.
@@ -49,6 +50,7 @@ pub struct CallerInfo {
 
 /// The permissions on a bucket or a prefix. Policies may make exceptions for keys below it.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct LocationAccess {
     /// The bucket.
@@ -67,6 +69,7 @@ pub struct LocationAccess {
 
 /// The response of `GET access/bucket`.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct BucketAccessList {
     /// The permissions of anonymous callers, then those of users by name.
@@ -77,6 +80,7 @@ pub struct BucketAccessList {
 
 /// The permissions of one user on one location.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct UserAccess {
     /// The user. `None` for anonymous callers.
@@ -88,6 +92,7 @@ pub struct UserAccess {
 
 /// A hypothetical request.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct AccessCheck {
     /// The policy action, such as `s3:GetObject`.
@@ -102,6 +107,7 @@ pub struct AccessCheck {
 
 /// The request of `POST access/check`.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct AccessCheckRequest {
     /// The requests to evaluate for the caller.
@@ -110,6 +116,7 @@ pub struct AccessCheckRequest {
 
 /// The response of `POST access/check`.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct AccessCheckResponse {
     /// The decisions, in the order of the checks.
@@ -118,6 +125,7 @@ pub struct AccessCheckResponse {
 
 /// The response of `POST validate-policy`.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct PolicyValidation {
     /// Whether the server would accept the policy.
@@ -134,6 +142,7 @@ pub struct PolicyValidation {
 
 /// The request of `POST access/explain`.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct ExplainRequest {
     /// The request to explain.
@@ -151,6 +160,7 @@ pub struct ExplainRequest {
 
 /// The response of `POST access/explain`.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct Explanation {
     /// The decision.
@@ -167,6 +177,7 @@ pub struct Explanation {
 
 /// The rule that decides a request.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum DecisionReason {
     /// No statement allows it.
@@ -188,15 +199,21 @@ pub enum DecisionReason {
 
 /// How one statement relates to a request. Its details are absent if the caller may not read it.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct StatementResult {
     /// `identity`, `disabledGroup`, `bucket` or `inline`.
+    #[cfg_attr(
+        feature = "openapi",
+        schemars(extend("enum" = ["identity", "disabledGroup", "bucket", "inline"]))
+    )]
     pub source: String,
     /// The name of the policy, bucket or access key.
     pub policy: String,
     /// Whether the policy is a draft from the request.
     pub draft: bool,
     /// `Allow` or `Deny`.
+    #[cfg_attr(feature = "openapi", schemars(extend("enum" = ["Allow", "Deny"])))]
     pub effect: String,
     /// Whether the statement determines the decision.
     pub decisive: bool,
@@ -233,6 +250,7 @@ impl StatementResult {
 
 /// Whether a statement matches a request, or else its first element that does not.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum StatementOutcome {
     /// The statement applies.
@@ -250,6 +268,7 @@ pub enum StatementOutcome {
 
 /// A condition that is false for a request.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct FailedCondition {
     /// The operator, such as `IpAddress`.

@@ -8,6 +8,7 @@ use serde_json::Value;
 
 /// The request of `add-service-account`.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct AddServiceAccountRequest {
     /// The parent user. Defaults to the caller.
@@ -26,6 +27,7 @@ pub struct AddServiceAccountRequest {
 
 /// The request of `update-service-account`. Absent fields are left unchanged.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct UpdateServiceAccountRequest {
     /// The new secret key.
     #[serde(rename = "newSecretKey", skip_serializing_if = "Option::is_none")]
@@ -37,6 +39,7 @@ pub struct UpdateServiceAccountRequest {
 
 /// The attributes of a service account other than its credential.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct ServiceAccountAttributes {
     /// A policy that restricts the permissions of the parent user.
     #[serde(alias = "newPolicy", alias = "sessionPolicy")]
@@ -79,6 +82,7 @@ fn serialize_as_update<S: Serializer>(
 
 /// The response of `add-service-account`.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct AddServiceAccountResponse {
     /// The credentials of the new account.
     pub credentials: Credentials,
@@ -86,6 +90,7 @@ pub struct AddServiceAccountResponse {
 
 /// The credentials of a new service account.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct Credentials {
     /// The access key.
@@ -100,6 +105,7 @@ pub struct Credentials {
 /// A service account or session in a listing, and the response of `info-access-key`,
 /// `info-service-account` and `temporary-account-info`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct AccessKeyInfo {
     /// The access key.
@@ -132,6 +138,7 @@ pub struct AccessKeyInfo {
 
 /// The response of `list-service-accounts`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ServiceAccountList {
     /// The user's service accounts.
@@ -140,6 +147,7 @@ pub struct ServiceAccountList {
 
 /// The keys of one user. `list-access-keys-bulk` returns a map of these by user name.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct UserKeys {
     /// The user's service accounts.
@@ -150,6 +158,7 @@ pub struct UserKeys {
 
 /// An entry in the response of `idp/openid/list-access-keys-bulk`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct OidcProviderKeys {
     /// The provider name.
@@ -160,6 +169,7 @@ pub struct OidcProviderKeys {
 
 /// The keys of one OIDC user.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct OidcUserKeys {
     /// The user name, including its provider prefix.

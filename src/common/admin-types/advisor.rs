@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 
 /// The response of `GET advisor`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "openapi", schemars(rename = "AdvisorReport"))]
 pub struct Report {
     /// Whether no finding is more severe than a notice.
     pub healthy: bool,
@@ -26,6 +28,7 @@ impl Report {
 
 /// A condition that needs attention. Its text has no secrets and no control characters.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Finding {
     /// The kind of condition.
     pub check: Check,
@@ -43,6 +46,7 @@ pub struct Finding {
 
 /// How urgent a finding is. The most urgent sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Data is lost or unreadable, or requests are failing now.
@@ -68,6 +72,7 @@ macro_rules! checks {
     ($($name:ident, $id:literal, $severity:ident, $remedy:literal;)*) => {
         /// A kind of finding. `docs/monitor/advisor.md` describes each.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
         pub enum Check {
             $(
                 #[doc = concat!("`", $id, "`.")]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The response of `start-job` and `kms/rewrap`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct JobSummary {
     /// The job ID.
@@ -23,7 +24,9 @@ pub struct JobSummary {
 
 /// The response of `list-jobs`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
+#[cfg_attr(feature = "openapi", schemars(rename = "BatchJobList"))]
 pub struct JobList {
     /// The running and recently finished jobs.
     pub jobs: Vec<JobSummary>,
@@ -31,7 +34,9 @@ pub struct JobList {
 
 /// The response of `status-job`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "PascalCase")]
+#[cfg_attr(feature = "openapi", schemars(rename = "BatchJobStatus"))]
 pub struct JobStatus {
     /// The latest progress.
     pub last_metric: Option<JobMetric>,
@@ -39,6 +44,7 @@ pub struct JobStatus {
 
 /// The progress of a job. It is also sent in the metrics stream and in job notifications.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct JobMetric {
     /// The job ID.
@@ -64,6 +70,7 @@ pub struct JobMetric {
 
 /// The progress of a `keyrotate` job.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct RotationProgress {
     /// The bucket of the last processed object.

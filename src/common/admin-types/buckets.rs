@@ -10,6 +10,7 @@ pub const MIGRATION_BUCKET: &str = "sarsen-migration";
 
 /// The request of `set-bucket-quota` and the response of `get-bucket-quota`. Zero means no limit.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct BucketQuota {
     /// The size limit in bytes, as older clients and servers send it.
@@ -34,6 +35,7 @@ pub struct BucketQuota {
 
 /// What counts against the limits of a [`BucketQuota`].
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct QuotaUsage {
     /// The charged bytes, including those for metadata and open uploads.
     pub size: u64,
@@ -73,6 +75,7 @@ impl BucketQuota {
 
 /// The response of `import-bucket-metadata`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct BucketImportReport {
     /// The results by bucket name.
@@ -81,6 +84,7 @@ pub struct BucketImportReport {
 
 /// The import result of one bucket.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct BucketImportResult {
     /// Why the bucket could not be created, or a summary of the errors of its settings.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -101,6 +105,7 @@ fn deserialize_settings<'de, D: Deserializer<'de>>(
 
 /// The import result of one bucket setting.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct SettingImportResult {
     /// Whether the setting was applied.

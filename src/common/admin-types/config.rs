@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The response of `help-config-kv`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConfigHelp {
     /// The subsystem name. Empty if the response lists the subsystems.
@@ -20,6 +21,7 @@ pub struct ConfigHelp {
 
 /// Describes a setting or a subsystem.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct KeyHelp {
     /// The name.
@@ -37,6 +39,7 @@ pub struct KeyHelp {
 
 /// An entry in the response of `list-config-history-kv`.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct ConfigHistoryEntry {
     /// The ID for `restore-config-history-kv`.
@@ -49,6 +52,7 @@ pub struct ConfigHistoryEntry {
 
 /// An entry in the response of `idp-config/<type>`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct IdpSummary {
     /// The provider type, such as `openid` or `ldap`.
@@ -65,6 +69,7 @@ pub struct IdpSummary {
 
 /// The response of `idp-config/<type>/<name>`.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct IdpConfig {
     /// The provider type, such as `openid` or `ldap`.
@@ -78,6 +83,7 @@ pub struct IdpConfig {
 
 /// A setting of an identity provider.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct IdpSetting {
     /// The setting name.

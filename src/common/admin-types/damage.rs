@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Response of `GET damage/list`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct DamageList {
     /// One page of versions, which may be empty before the end.
@@ -14,6 +15,7 @@ pub struct DamageList {
 
 /// A damaged version. Also the response of `POST damage/revert` and `POST damage/delete`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct DamageEntry {
     /// The bucket name.
@@ -21,6 +23,7 @@ pub struct DamageEntry {
     /// The object key.
     pub key: String,
     /// `lost`, `undecidable`, or `unknown` if the key could not be checked.
+    #[cfg_attr(feature = "openapi", schemars(extend("enum" = ["lost", "undecidable", "unknown"])))]
     pub state: String,
     /// Why the key could not be checked. The remaining fields are then absent.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -35,6 +38,7 @@ pub struct DamageEntry {
 
 /// An object version.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct VersionSummary {
     /// The version ID.

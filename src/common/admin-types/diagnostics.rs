@@ -9,6 +9,7 @@ pub type Headers = BTreeMap<String, Vec<String>>;
 
 /// A line in the response of `GET trace`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TraceEntry {
     /// MinIO's trace type bit.
@@ -42,6 +43,7 @@ pub struct TraceEntry {
 
 /// The HTTP exchange of a traced request.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct HttpTrace {
     /// The request.
@@ -54,6 +56,7 @@ pub struct HttpTrace {
 
 /// The head of a traced request.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TracedRequest {
     /// When it was received.
@@ -74,6 +77,7 @@ pub struct TracedRequest {
 
 /// The head of a traced response.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TracedResponse {
     /// When it ended.
@@ -86,6 +90,7 @@ pub struct TracedResponse {
 
 /// The sizes and timing of a traced request.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct TracedStats {
     /// The size of the request body.
@@ -100,6 +105,7 @@ pub struct TracedStats {
 
 /// A line in the response of `GET log`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct LogEntry {
     /// The deployment's ID. `mc` prints only entries that have it.
@@ -121,6 +127,7 @@ pub struct LogEntry {
 
 /// An entry in the response of `GET top/locks`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct LockEntry {
     /// When the lock was taken.

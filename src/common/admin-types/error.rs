@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The body of every admin API response with an error status.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ErrorResponse {
     /// The error code, such as `AccessDenied`.

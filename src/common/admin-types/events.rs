@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The response of `events/status`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct EventStatus {
     /// The targets that are configured, named by a rule, or have a backlog.
@@ -16,6 +17,7 @@ pub struct EventStatus {
 
 /// One target, on one node or summed over several. Counters restart with their node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct TargetStatus {
     /// The ARN for rules.
@@ -28,6 +30,10 @@ pub struct TargetStatus {
     /// The target's addresses, without credentials. Empty unless it is enabled.
     pub endpoint: String,
     /// `online`, `offline`, `disabled`, `invalid` or `missing`.
+    #[cfg_attr(
+        feature = "openapi",
+        schemars(extend("enum" = ["online", "offline", "disabled", "invalid", "missing"]))
+    )]
     pub state: String,
     /// Why events cannot be delivered, by node address.
     pub errors: BTreeMap<String, String>,
@@ -86,6 +92,7 @@ impl TargetStatus {
 
 /// The response of `events/purge`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PurgeResult {
     /// The number of events that were discarded.
@@ -94,6 +101,7 @@ pub struct PurgeResult {
 
 /// The response of `events/retry`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RetryResult {
     /// The number of dead letters that returned to the backlog.
@@ -102,6 +110,7 @@ pub struct RetryResult {
 
 /// The response of `events/list`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct EventList {
     /// The events, sorted by time.
@@ -112,6 +121,7 @@ pub struct EventList {
 
 /// An event in a backlog, or a dead letter.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct UndeliveredEvent {
     /// The time of the change, in RFC 3339 format.

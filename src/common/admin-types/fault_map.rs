@@ -6,11 +6,16 @@ use crate::info::{FaultTolerance, Tolerance};
 
 /// The response of `GET fault-tolerance`. Status and tolerances include the assumed failures.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct FaultMap {
     /// The status as a sentence.
     pub summary: String,
     /// `healthy`, `degraded`, `readOnly` or `unavailable`.
+    #[cfg_attr(
+        feature = "openapi",
+        schemars(extend("enum" = ["healthy", "degraded", "readOnly", "unavailable"]))
+    )]
     pub status: String,
     /// How many more failures the deployment tolerates.
     pub tolerance: FaultTolerance,
@@ -30,6 +35,7 @@ pub struct FaultMap {
 
 /// A node in the map.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct MapNode {
     /// The client address, which the `node` parameter accepts.
@@ -46,6 +52,7 @@ pub struct MapNode {
 
 /// An erasure set in the map.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct MapSet {
     /// The pool number, from 0.
@@ -68,6 +75,7 @@ pub struct MapSet {
 
 /// A drive in the map.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct MapDrive {
     /// The node address followed by the path, which the `drive` parameter accepts.
@@ -77,6 +85,10 @@ pub struct MapDrive {
     /// The data directory.
     pub path: String,
     /// The actual state: `online`, `healing`, `readOnly`, `full` or `offline`.
+    #[cfg_attr(
+        feature = "openapi",
+        schemars(extend("enum" = ["online", "healing", "readOnly", "full", "offline"]))
+    )]
     pub state: String,
     /// Whether the request assumes the failure of the drive or its node.
     pub assumed_failed: bool,

@@ -14,6 +14,7 @@ pub const DEEP_SCAN: u8 = 2;
 
 /// Request body of `POST heal/BUCKET/PREFIX`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct HealOptions {
     /// Whether to heal the objects of a bucket.
@@ -32,6 +33,7 @@ pub struct HealOptions {
 
 /// Response of `POST heal/...` that starts or stops a job.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct HealJob {
     /// The token with which to poll the job.
@@ -44,10 +46,12 @@ pub struct HealJob {
 
 /// Response of `POST heal/...?clientToken=TOKEN`. MinIO capitalizes the field names.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct HealStatus {
     /// `running`, `finished` or `stopped`.
     #[serde(alias = "Summary")]
+    #[cfg_attr(feature = "openapi", schemars(extend("enum" = ["running", "finished", "stopped"])))]
     pub summary: String,
     /// Why the job stopped.
     #[serde(alias = "Detail")]
@@ -63,6 +67,7 @@ pub struct HealStatus {
 
 /// The heal result of one object or, in MinIO, of a bucket or metadata.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct HealItem {
     /// Always `object` in Sarsen.
@@ -91,6 +96,7 @@ pub struct HealItem {
 
 /// The state of an item on each drive.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct DriveStates {
     /// One entry per drive, in arbitrary order.
@@ -99,6 +105,7 @@ pub struct DriveStates {
 
 /// The state of an item on one drive.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ItemState {
     /// `ok` or `missing`; in MinIO also `offline` or `corrupt`.
@@ -110,6 +117,7 @@ pub struct ItemState {
 
 /// Response of `POST background-heal/status`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct BackgroundHealStatus {
     /// The addresses of unreachable nodes.
@@ -124,6 +132,7 @@ pub struct BackgroundHealStatus {
 
 /// The drives of an erasure set.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct SetHealStatus {
     /// `POOL-SET`.

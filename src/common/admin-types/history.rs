@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The response of `GET metrics-history`.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct MetricsHistory {
     /// The interval that each value covers.

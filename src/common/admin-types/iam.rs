@@ -28,6 +28,7 @@ pub fn is_valid_name(name: &str) -> bool {
 
 /// The request of `add-user`, and an entry of `users.json` in an IAM archive.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct AddUserRequest {
     /// The user's secret key.
@@ -44,6 +45,7 @@ pub struct AddUserRequest {
 
 /// The one effect that a request of `add-user` may have on the user's credential and status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum AddUserScope {
     /// Creates the user. An existing user is left unchanged.
@@ -54,6 +56,7 @@ pub enum AddUserScope {
 
 /// An entry in the request of `check-secret-keys`. The response has one boolean for each.
 #[derive(Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct SecretKeyCandidate {
     /// The user's name.
@@ -64,6 +67,7 @@ pub struct SecretKeyCandidate {
 
 /// The response of `user-info`. `list-users` returns a map of these by user name.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct UserInfo {
     /// The attached policies, comma-separated.
@@ -83,6 +87,7 @@ pub struct UserInfo {
 
 /// The request of `update-group-members`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct UpdateGroupRequest {
     /// The group name.
@@ -99,6 +104,7 @@ pub struct UpdateGroupRequest {
 
 /// The response of `group`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct GroupInfo {
     /// The group name.
@@ -117,6 +123,7 @@ pub struct GroupInfo {
 ///
 /// Deserialize it directly: [`crate::from_response`] would drop negative numbers from the policy.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PolicyInfo {
     /// The policy name.
@@ -133,6 +140,7 @@ pub struct PolicyInfo {
 
 /// The request of `idp/<realm>/policy/attach` and `detach`. It names either a user or a group.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct PolicyAttachmentRequest {
     /// The policies to attach or detach.
     pub policies: BTreeSet<String>,
@@ -146,6 +154,7 @@ pub struct PolicyAttachmentRequest {
 
 /// The response of `idp/<realm>/policy/attach` and `detach`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicyAttachmentResponse {
     /// The policies that were not attached before.
@@ -160,6 +169,7 @@ pub struct PolicyAttachmentResponse {
 
 /// The response of `idp/<realm>/policy-entities`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct PolicyEntities {
     /// The time of the query.
@@ -177,6 +187,7 @@ pub struct PolicyEntities {
 
 /// The policies of a user.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct UserMapping {
     /// The user name.
@@ -190,6 +201,7 @@ pub struct UserMapping {
 
 /// The policies of a group.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct GroupMapping {
     /// The group name.
@@ -200,6 +212,7 @@ pub struct GroupMapping {
 
 /// The users and groups that a policy is attached to.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PolicyMapping {
     /// The policy name.
@@ -212,6 +225,7 @@ pub struct PolicyMapping {
 
 /// The request of `rotate-root`.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct RotateRootRequest {
     /// The new access key. Absent or empty keeps the current one.
@@ -223,6 +237,7 @@ pub struct RotateRootRequest {
 
 /// The response of `accountinfo`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "PascalCase")]
 pub struct AccountInfo {
     /// The access key that signed the request.
@@ -237,6 +252,7 @@ pub struct AccountInfo {
 
 /// A bucket in [`AccountInfo`].
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct AccountBucket {
     /// The bucket name.
     pub name: String,
@@ -256,6 +272,7 @@ pub struct AccountBucket {
 
 /// The caller's permissions on a bucket.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct BucketAccess {
     /// Whether the caller can list the bucket or read all its objects.
     pub read: bool,
@@ -265,6 +282,7 @@ pub struct BucketAccess {
 
 /// The settings of an [`AccountBucket`].
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct BucketDetails {
     /// Whether versioning is enabled.
@@ -281,6 +299,7 @@ pub struct BucketDetails {
 
 /// What a public bucket policy allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum PublicAccess {
     /// Only reading or listing.

@@ -81,6 +81,7 @@ pub struct ImportedServiceAccount {
 
 /// The response of `import-iam-v2`. Each map is keyed by entry type, such as `users`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct IamImportReport {
     /// The imported entries.
@@ -93,6 +94,7 @@ pub struct IamImportReport {
 
 /// An imported or skipped entry.
 #[derive(Debug, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(untagged)]
 pub enum ImportItem {
     /// The name of a policy, user, group or service account.
@@ -103,6 +105,7 @@ pub enum ImportItem {
 
 /// A rejected entry.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ImportFailure {
     /// The entry's name.

@@ -9,6 +9,7 @@ use crate::advisor::Report;
 
 /// Response of `GET info`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct ServerInfo {
     /// Always `online`.
@@ -57,6 +58,7 @@ pub struct ServerInfo {
 
 /// A total in [`ServerInfo`].
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Count {
     /// The number of items.
@@ -65,6 +67,7 @@ pub struct Count {
 
 /// A total size in [`ServerInfo`].
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Size {
     /// The number of bytes.
@@ -73,6 +76,7 @@ pub struct Size {
 
 /// The status of external services.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct Services {
     /// The source of master keys, as a single entry.
@@ -93,6 +97,7 @@ pub type StatusById = Vec<BTreeMap<String, ServiceStatus>>;
 
 /// The status of an LDAP server or webhook.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ServiceStatus {
     /// `online` or `offline`. Absent if the service is not configured.
@@ -102,6 +107,7 @@ pub struct ServiceStatus {
 
 /// The last known status of the source of master keys.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct KeySourceStatus {
     /// `online` or `offline`.
@@ -120,6 +126,7 @@ pub struct KeySourceStatus {
 
 /// Drive counts and parity of the deployment.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct ErasureSummary {
     /// Always `Erasure`.
@@ -142,9 +149,14 @@ pub struct ErasureSummary {
 
 /// The status of a node.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeInfo {
     /// `online`, `initializing` or `offline`.
+    #[cfg_attr(
+        feature = "openapi",
+        schemars(extend("enum" = ["online", "initializing", "offline"]))
+    )]
     pub state: String,
     /// The client address.
     pub endpoint: String,
@@ -161,6 +173,7 @@ pub struct NodeInfo {
 
 /// The status that a node reports about itself.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeReport {
     /// The server version.
@@ -177,6 +190,7 @@ pub struct NodeReport {
 
 /// The status of a drive.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct DriveInfo {
     /// The drive as given on the command line.
@@ -215,6 +229,7 @@ pub struct DriveInfo {
 
 /// The progress of rebuilding a drive.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RebuildProgress {
     /// When the drive was attached.
@@ -231,6 +246,7 @@ pub struct RebuildProgress {
 
 /// The raw space of an erasure set.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct SetCapacity {
     /// The index of the set in its pool.
@@ -245,6 +261,7 @@ pub struct SetCapacity {
 
 /// The tolerance of each kind of request. `None` if such requests already fail.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct FaultTolerance {
     /// Reads of objects with the current `STANDARD` parity. Drives count per erasure set.
@@ -257,6 +274,7 @@ pub struct FaultTolerance {
 
 /// How many drives, or else how many nodes, may fail in the worst combination.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Tolerance {
     /// Drive failures, with no node failure.
@@ -288,6 +306,7 @@ impl fmt::Display for Tolerance {
 
 /// Response of `GET storageinfo`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "PascalCase")]
 pub struct StorageInfo {
     /// All drives.
@@ -298,6 +317,7 @@ pub struct StorageInfo {
 
 /// The erasure coding layout, in storage info and account info. Lists have one entry per pool.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ErasureLayout {
     /// Always 2, MinIO's erasure backend.
@@ -333,6 +353,7 @@ pub struct ErasureLayout {
 
 /// Response of `GET datausageinfo`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct DataUsage {
     /// The number of buckets.
@@ -350,6 +371,7 @@ pub struct DataUsage {
 
 /// The result of the last usage count.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct CountedUsage {
     /// When the usage was counted.
@@ -367,6 +389,7 @@ pub struct CountedUsage {
 
 /// The usage of one bucket.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct BucketUsageInfo {
     /// The size of all versions, without parity.
@@ -378,6 +401,7 @@ pub struct BucketUsageInfo {
 
 /// The contents of one or all buckets.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct ObjectCounts {
     /// The number of objects.

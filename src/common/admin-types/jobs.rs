@@ -13,6 +13,7 @@ const BUDGET_PERCENT_MAX: u32 = 100 * JobKind::ALL.len() as u32;
 
 /// A type of background work. Controls apply to all jobs of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum JobKind {
     /// The heal scan, which also rebuilds drives.
@@ -82,6 +83,7 @@ impl FromStr for JobKind {
 
 /// What operators have set for the whole cluster. Stored in the cluster state.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct JobControls {
     /// See [`Self::budget_percent`].
     pub budget: Option<u32>,
@@ -119,6 +121,7 @@ impl JobControls {
 
 /// The body of `POST jobs`. Stored in the Raft log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(tag = "action", rename_all = "lowercase", deny_unknown_fields)]
 pub enum ControlChange {
     /// Stops jobs after their current step.
@@ -175,6 +178,7 @@ impl ControlChange {
 
 /// The response to `GET jobs`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct JobList {
     /// The operators' settings.
@@ -189,6 +193,7 @@ pub struct JobList {
 
 /// The jobs of one kind on one node.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct KindStatus {
     /// The kind.
@@ -205,6 +210,7 @@ pub struct KindStatus {
 
 /// The work that the jobs of one kind have done on one node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct JobCounters {
     /// The keys, versions or uploads that were visited.
@@ -217,6 +223,7 @@ pub struct JobCounters {
 
 /// The status of one job.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct JobStatus {
     /// What distinguishes the job from others of its kind, such as a bucket. May be empty.
@@ -244,6 +251,7 @@ pub struct JobStatus {
 
 /// What a job is doing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum JobState {
     /// Its last step failed.
@@ -283,6 +291,7 @@ impl JobState {
 
 /// An error of a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct JobFailure {
     /// The error message.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// The response of `status`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct KmsStatus {
     /// The type of key source.
@@ -18,6 +19,7 @@ pub struct KmsStatus {
 
 /// The response of `metrics`: counts of requests to the key source.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct KmsMetrics {
     /// Requests that succeeded.
     #[serde(rename = "kes_http_request_success")]
@@ -32,6 +34,7 @@ pub struct KmsMetrics {
 
 /// An entry in the response of `apis`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "PascalCase")]
 pub struct KmsRoute {
     /// The HTTP method.
@@ -42,6 +45,7 @@ pub struct KmsRoute {
 
 /// The response of `version`.
 #[derive(Debug, Serialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct KmsVersion {
     /// The server version.
     pub version: &'static str,
@@ -49,6 +53,7 @@ pub struct KmsVersion {
 
 /// An entry in the response of `key/list`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct MasterKeyInfo {
     /// The master key name.
@@ -57,6 +62,7 @@ pub struct MasterKeyInfo {
 
 /// The response of `key/status`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub struct MasterKeyStatus {
     /// The master key name.

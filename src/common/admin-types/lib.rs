@@ -1,6 +1,7 @@
 //! The JSON documents of the MinIO-compatible admin API, shared by the server and the client.
 //!
-//! Routes are relative to `/minio/admin/v3/`. Times are RFC 3339 strings.
+//! Routes are relative to `/minio/admin/v3/`. Times are RFC 3339 strings. After a change, run
+//! `scripts/openapi`: the OpenAPI document and the console's types are generated from this crate.
 //!
 //! # Invariants
 //!
@@ -44,6 +45,9 @@ pub mod kms;
 pub mod lifecycle;
 pub mod links;
 pub mod node_ca;
+#[cfg(feature = "openapi")]
+#[cfg(test)]
+mod openapi;
 pub mod pools;
 pub mod replication;
 pub mod service;

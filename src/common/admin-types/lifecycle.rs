@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The response of `lifecycle/dry-run`: what the submitted rules would change now, in one part of
 /// the bucket.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct DryRunReport {
     /// The number of versions and multipart uploads that were evaluated.
@@ -40,6 +41,7 @@ impl DryRunReport {
 
 /// The number and size of the versions or uploads that one kind of action affects.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ActionTotal {
     /// Their number.
@@ -50,6 +52,7 @@ pub struct ActionTotal {
 
 /// One change that a rule would make.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct PlannedAction {
     /// `delete-object`, `add-delete-marker`, `delete-version`, `remove-delete-marker` or

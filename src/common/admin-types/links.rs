@@ -10,6 +10,7 @@ const SECRET_KEY_LEN: usize = 40;
 
 /// What the holder of a link may do.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum LinkKind {
     /// Download one object.
@@ -23,6 +24,7 @@ pub enum LinkKind {
 
 /// The access that a link grants.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct LinkTarget {
     /// The permitted operations.
@@ -37,6 +39,7 @@ pub struct LinkTarget {
 
 /// The request of `POST share-links`.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct CreateLinkRequest {
     /// The access to grant.
@@ -50,6 +53,7 @@ pub struct CreateLinkRequest {
 
 /// The response of `GET share-links/self`, which is signed with the credential of a link.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct SharedResource {
     /// The access that the link grants.
@@ -63,6 +67,7 @@ pub struct SharedResource {
 
 /// A link, without its secret.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct LinkInfo {
     /// The access key of the link.
@@ -78,6 +83,7 @@ pub struct LinkInfo {
 
 /// The encrypted response of `POST share-links`.
 #[derive(Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct CreatedLink {
     /// The new link.
@@ -89,6 +95,7 @@ pub struct CreatedLink {
 
 /// The response of `GET share-links`.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct LinkList {
     /// The unexpired links.

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Response of `GET node-ca/status` and `POST node-ca/rotate`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeCaStatus {
     /// The CA in the cluster state.
@@ -15,6 +16,7 @@ pub struct NodeCaStatus {
 
 /// The CA that one node has applied.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeCaState {
     /// The node's client address.
@@ -28,6 +30,7 @@ pub struct NodeCaState {
 
 /// A step in the rotation of the CA.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct CaState {
     /// Increases with each rotation.
     pub generation: u64,

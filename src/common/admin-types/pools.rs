@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Response of `GET pools/status`, and an entry in that of `GET pools/list`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct PoolStatus {
     /// The pool number, counted from 0.
@@ -20,6 +21,7 @@ pub struct PoolStatus {
 
 /// The space of a pool, and the progress of its decommissioning.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct DecommissionInfo {
     /// The total space of its drives.
@@ -33,6 +35,7 @@ pub struct DecommissionInfo {
 
 /// The progress of decommissioning.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct DecommissionProgress {
     /// When it started. MinIO sends the year 1 if it has not.
@@ -56,6 +59,7 @@ pub struct DecommissionProgress {
 
 /// Response of `GET pools/abandon`. Not in MinIO.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct AbandonPreview {
     /// What `POST pools/abandon` would lose, as lines of text for the operator.
@@ -64,6 +68,7 @@ pub struct AbandonPreview {
 
 /// Response of `POST rebalance/start`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RebalanceStarted {
     /// The deployment's ID, since there is only one rebalance at a time.
@@ -72,6 +77,7 @@ pub struct RebalanceStarted {
 
 /// Response of `GET rebalance/status`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RebalanceStatus {
     /// As in [`RebalanceStarted`].
@@ -83,11 +89,13 @@ pub struct RebalanceStatus {
 
 /// The part of one pool in a rebalance.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct PoolRebalance {
     /// The pool number, counted from 0.
     pub id: u16,
     /// `Started`, `Stopped` or `Completed`.
+    #[cfg_attr(feature = "openapi", schemars(extend("enum" = ["Started", "Stopped", "Completed"])))]
     pub status: String,
     /// The used fraction of its space, from 0 to 1.
     pub used: f64,
@@ -97,6 +105,7 @@ pub struct PoolRebalance {
 
 /// The data moved out of a pool.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct RebalanceProgress {
     /// The number of objects.

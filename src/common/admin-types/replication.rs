@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 /// The body of `set-remote-target`, and an entry of `list-remote-targets`.
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct BucketTarget {
     /// The name of the source bucket.
@@ -59,6 +60,7 @@ pub struct BucketTarget {
 
 /// The credential of a remote target. Responses omit the secrets.
 #[derive(Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct TargetCredentials {
     /// The access key.
@@ -73,6 +75,7 @@ pub struct TargetCredentials {
 
 /// The response times of a remote target.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Latency {
     /// The latest.
@@ -85,6 +88,7 @@ pub struct Latency {
 
 /// A number of versions, and their size.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Amount {
     /// The number.
@@ -102,6 +106,7 @@ impl AddAssign for Amount {
 
 /// The failed attempts to replicate a change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct Failures {
     /// Those of the last minute.
@@ -114,6 +119,7 @@ pub struct Failures {
 
 /// The counters of one target, or their sum.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct TargetStats {
     /// The number of changes that were replicated.
@@ -157,6 +163,7 @@ impl AddAssign<&Self> for TargetStats {
 
 /// The response of `GET /BUCKET?replication-metrics=2`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct ReplicationMetrics {
     /// The seconds since the responding node started.
@@ -169,6 +176,7 @@ pub struct ReplicationMetrics {
 
 /// The counters of a bucket.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct BucketStats {
     /// The counters by target ARN.
@@ -183,6 +191,7 @@ pub struct BucketStats {
 
 /// The current value of a statistic. MinIO also reports its average and peak.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct Gauge<T: Default> {
     /// The value.
@@ -191,6 +200,7 @@ pub struct Gauge<T: Default> {
 
 /// The queues of all nodes.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct QueueStats {
     /// One entry per node.
@@ -199,6 +209,7 @@ pub struct QueueStats {
 
 /// The queue of one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct NodeQueue {
     /// The node's address.
@@ -215,6 +226,7 @@ pub struct NodeQueue {
 
 /// A transfer rate.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct TransferRate {
     /// The bytes per second that were sent recently.
@@ -223,6 +235,7 @@ pub struct TransferRate {
 
 /// The response of `?replication-reset` and `?replication-reset-status`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ResyncInfo {
     /// One entry per target.
@@ -231,6 +244,7 @@ pub struct ResyncInfo {
 
 /// The progress of the latest scan for one target.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct ResyncTarget {
     /// The ARN of the target.
@@ -265,6 +279,7 @@ pub struct ResyncTarget {
 
 /// A line of the response of `replication/diff`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct DiffEntry {
     /// The object key.
@@ -287,7 +302,9 @@ pub struct DiffEntry {
 
 /// The status of a version at one target.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
+#[cfg_attr(feature = "openapi", schemars(rename = "DiffTargetStatus"))]
 pub struct TargetStatus {
     /// `PENDING`, `COMPLETED`, `FAILED` or, on request, `SKIPPED`.
     pub r_status: String,
@@ -299,6 +316,7 @@ pub struct TargetStatus {
 
 /// A line of the response of `replication/mrf`: a version that failed recently.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct RecentFailure {
     /// The node that attempted it.

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Response of `POST service?type=2`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct ServiceResponse {
     /// `restart`, `stop`, `freeze` or `unfreeze`.
@@ -16,6 +17,7 @@ pub struct ServiceResponse {
 
 /// The result of an action on one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeResult {
     /// The node's client address.

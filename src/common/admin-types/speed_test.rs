@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// The line that reports a failed test.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct SpeedTestError {
     /// The cause.
@@ -15,6 +16,7 @@ pub struct SpeedTestError {
 
 /// A line of `speedtest/object`: the result at one level of concurrency.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct ObjectSpeed {
     /// The server version.
@@ -46,6 +48,7 @@ impl ObjectSpeed {
 
 /// The rates of all nodes in one phase.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct ObjectRates {
     /// The total throughput.
@@ -58,6 +61,7 @@ pub struct ObjectRates {
 
 /// The rates of one node in one phase.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeObjectRates {
     /// The node's client address.
@@ -72,6 +76,7 @@ pub struct NodeObjectRates {
 
 /// A line of `speedtest/drive`: the result of one node.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeDriveSpeed {
     /// The server version.
@@ -88,6 +93,7 @@ pub struct NodeDriveSpeed {
 
 /// The result of one drive: both rates, or an error.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct DriveSpeed {
     /// The data directory.
@@ -105,6 +111,7 @@ pub struct DriveSpeed {
 
 /// The only line of `speedtest/net`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct NetworkSpeed {
     /// One entry per node.
@@ -113,6 +120,7 @@ pub struct NetworkSpeed {
 
 /// The result of one node: both rates, or an error.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct NodeNetworkSpeed {
     /// The node's client address.

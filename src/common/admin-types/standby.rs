@@ -6,6 +6,7 @@ use crate::replication::BucketTarget;
 
 /// The response of `standby/status`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct SiteStatus {
     /// The ID of the responding deployment.
@@ -20,6 +21,7 @@ pub struct SiteStatus {
 
 /// The other site of a pair.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct PeerSite {
     /// Its deployment ID.
@@ -43,6 +45,7 @@ impl PeerSite {
 
 /// How current a standby is. The primary sends it to `standby/progress`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct SiteProgress {
     /// The standby has every change that the primary acknowledged before this time, apart from the
@@ -62,6 +65,7 @@ pub struct SiteProgress {
 
 /// The response of `standby/progress`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct ProgressReceipt {
     /// The latest completeness time that the standby has stored.
@@ -73,6 +77,7 @@ pub struct ProgressReceipt {
 /// The body of `standby/follow`, which makes a deployment a standby. The response is the encrypted
 /// credential for the primary.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct FollowRequest {
     /// The primary's deployment ID.
@@ -85,6 +90,7 @@ pub struct FollowRequest {
 
 /// The encrypted body of `standby/add`.
 #[derive(Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct AddStandbyRequest {
     /// The standby's address, credential and bandwidth limit. The health check duration is the time

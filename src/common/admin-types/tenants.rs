@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The kind of caller, which decides what part of a node's resources it may use.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum CallerClass {
     /// A caller who could change the limits.
@@ -42,6 +43,7 @@ impl CallerClass {
 
 /// What a rate limit applies to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {
     /// A parent user.
@@ -52,6 +54,7 @@ pub enum Scope {
 
 /// A user or bucket, as used by one class of callers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Subject {
     /// Whether `name` is a user or a bucket.
     pub scope: Scope,
@@ -63,6 +66,7 @@ pub struct Subject {
 
 /// Limits on S3 requests, for all nodes together. `None` is unlimited.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, deny_unknown_fields)]
 pub struct RateLimit {
     /// Requests per second.
@@ -73,6 +77,7 @@ pub struct RateLimit {
 
 /// The response of `GET rate-limits`. The cluster state stores it in this form.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct RateLimits {
     /// The limits by parent user. Root's name is empty.
     pub users: BTreeMap<String, RateLimit>,
@@ -116,6 +121,7 @@ impl RateLimits {
 
 /// The S3 load of a subject. Rates are per second, averaged over about five seconds.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct Activity {
     /// The user or bucket.
     #[serde(flatten)]
@@ -134,6 +140,7 @@ pub struct Activity {
 
 /// The response of `GET top/users` and `GET top/buckets`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct ActivityReport {
     /// The sums over the nodes, busiest first.

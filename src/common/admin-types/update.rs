@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Response of `GET update/status`, and of every request that starts or controls a rollout.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct UpdateStatus {
     /// Whether this node accepts updates. `SARSEN_UPDATE=off` clears it.
@@ -30,6 +31,7 @@ pub struct UpdateStatus {
 
 /// The overall progress of a rollout.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct RolloutStatus {
     /// Increases with every rollout.
@@ -54,6 +56,7 @@ pub struct RolloutStatus {
 
 /// The version of one node, and its part in the rollout.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct NodeUpdateStatus {
     /// The node's client address.
@@ -80,6 +83,7 @@ pub struct NodeUpdateStatus {
 
 /// Response of MinIO's `POST update?type=2`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct ServerUpdateResponse {
     /// Whether the release was only staged.
@@ -90,6 +94,7 @@ pub struct ServerUpdateResponse {
 
 /// One node of a [`ServerUpdateResponse`], and the whole response of `POST update` without `type`.
 #[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct ServerUpdateResult {
     /// The node's client address.
