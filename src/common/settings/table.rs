@@ -277,6 +277,10 @@ table! {
         SERVER_URL: Uri = base_url(), unset("the console's host, with the S3 port");
         /// Serve the console's assets from this directory. Requires `SARSEN_DEV=on`.
         CONSOLE_DIR: PathBuf = path();
+        /// Directory of the built manual. The console serves all its files without sign-in.
+        MANUAL_DIR: PathBuf = path(), unset("`../share/sarsen/manual`, from the binary");
+        /// URL of a copy of the built manual, to use instead of the directory.
+        MANUAL_URL: Uri = base_url();
     }
 
     pub mod identity_openid = Targets("identity_openid", "OIDC identity providers") {

@@ -20,7 +20,7 @@ use crate::response::{ConsoleResponse, bytes_response};
 /// Relative paths and their gzip-compressed contents. Empty if the application was not built.
 pub type AssetPack = &'static [(&'static str, &'static [u8])];
 
-const INDEX: &str = "index.html";
+pub(crate) const INDEX: &str = "index.html";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
 const PAGE_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
@@ -73,11 +73,7 @@ fn encode(
     if !contents.starts_with(&GZIP_MAGIC) {
         return Ok(bytes_response(content_type, contents));
     }
-    let accepted = ctx.head.headers.get(ACCEPT_ENCODING);
-    let accepted = accepted
-        .and_then(|value| value.to_str().ok())
-        .unwrap_or_default();
-    if accepted.split(',').any(|coding| coding.trim() == "gzip") {
+    if accepts_gzip(ctx) {
         let mut response = bytes_response(content_type, contents);
         response
             .headers_mut()
@@ -92,12 +88,23 @@ fn encode(
     Ok(bytes_response(content_type, plain.into()))
 }
 
+pub(crate) fn accepts_gzip(ctx: &RequestContext<'_>) -> bool {
+    let accepted = ctx.head.headers.get(ACCEPT_ENCODING);
+    let accepted = accepted
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
+    accepted.split(',').any(|coding| coding.trim() == "gzip")
+}
+
+/// Returns whether a path is relative, stays inside its directory, and names no hidden file.
+pub(crate) fn is_safe_path(path: &str) -> bool {
+    path.split('/')
+        .all(|name| !name.is_empty() && !name.starts_with('.'))
+}
+
 /// Reads a file of the development directory, which may be compressed.
 async fn read_file(directory: &Path, path: &str) -> Option<Bytes> {
-    if path
-        .split('/')
-        .any(|name| name.is_empty() || name.starts_with('.'))
-    {
+    if !is_safe_path(path) {
         return None;
     }
     let candidates = [directory.join(format!("{path}.gz")), directory.join(path)];
@@ -105,12 +112,14 @@ async fn read_file(directory: &Path, path: &str) -> Option<Bytes> {
     read.await.ok()?.map(Bytes::from)
 }
 
-fn content_type(path: &str) -> &'static str {
+pub(crate) fn content_type(path: &str) -> &'static str {
     match path.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
         Some("js") => "text/javascript; charset=utf-8",
         Some("css") => "text/css; charset=utf-8",
         Some("svg") => "image/svg+xml",
+        Some("webp") => "image/webp",
+        Some("json") => "application/json",
         _ => PLAIN_TEXT,
     }
 }

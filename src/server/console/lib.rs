@@ -33,6 +33,7 @@ mod cookie;
 mod error;
 mod gateway;
 mod links;
+mod manual;
 mod objects;
 mod oidc;
 mod response;

@@ -48,7 +48,7 @@ pub(crate) fn empty_response(status: StatusCode) -> ConsoleResponse {
     response
 }
 
-/// Redirects to a relative URL, or to the start page if that is not a valid header value.
+/// Redirects to a URL, or to the start page if that is not a valid header value.
 pub(crate) fn redirect(location: &str) -> ConsoleResponse {
     let mut response = empty_response(StatusCode::SEE_OTHER);
     let location = location.parse().unwrap_or(HeaderValue::from_static("./"));

@@ -18,7 +18,7 @@ use crate::response::{
     ConsoleBody, ConsoleResponse, add_default_headers, bytes_response, json_response, redirect,
 };
 use crate::session::{self, Session};
-use crate::{archive, assets, gateway, oidc};
+use crate::{archive, assets, gateway, manual, oidc};
 
 /// Proves that a request comes from the console's origin. Another origin would need a CORS
 /// preflight to set it, and the console grants none.
@@ -73,6 +73,8 @@ async fn route(
         Some(("api", route)) => route_api(ctx, route, body).await,
         Some(("s", route)) => route_link(ctx, route, body).await,
         _ if !is_read(ctx) => Err(Error::not_found()),
+        Some(("manual", page)) => manual::serve(ctx, page).await,
+        _ if path == "manual" => Ok(redirect("manual/")),
         _ if path == oidc::CALLBACK_PATH => Ok(oidc::callback(ctx).await),
         _ => assets::serve(ctx, path).await,
     }

@@ -32,6 +32,10 @@ pub struct ConsoleConfig {
     pub session_duration: Duration,
     /// A directory that replaces the embedded assets during development.
     pub assets_dir: Option<PathBuf>,
+    /// A directory that replaces the installed manual.
+    pub manual_dir: Option<PathBuf>,
+    /// The URL of a copy of the manual, which takes precedence. It ends with a slash.
+    pub manual_url: Option<Uri>,
 }
 
 impl ConsoleConfig {
@@ -82,6 +86,8 @@ pub(crate) fn read(
         redirects_browsers: vars.get(&console::BROWSER_REDIRECT)?,
         session_duration: vars.get(&console::BROWSER_SESSION_DURATION)?,
         assets_dir,
+        manual_dir: vars.optional(&console::MANUAL_DIR)?,
+        manual_url: vars.optional(&console::MANUAL_URL)?,
     })
 }
 

@@ -1,6 +1,7 @@
-import { LogOut, Menu, Moon, Search, Sun, X } from "lucide-preact";
+import { BookOpen, CircleHelp, LogOut, Menu, Moon, Search, Sun, X } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { plural, visible } from "../format";
+import { helpUrl, manualUrl } from "../manual";
 import { allowedDestinations } from "../navigation";
 import { href, navigate, route } from "../router";
 import { session, signOut } from "../session";
@@ -64,6 +65,16 @@ export function Sidebar() {
             </a>
           );
         })}
+      </nav>
+      <nav aria-label="Help" class="sidebar-help">
+        <a href={helpUrl(route.value.path)} target="_blank">
+          <CircleHelp />
+          Help for this page
+        </a>
+        <a href={manualUrl()} target="_blank">
+          <BookOpen />
+          Manual
+        </a>
       </nav>
       <div class="sidebar-user">
         <div class="grow">

@@ -1,6 +1,7 @@
 import type { Finding } from "../../api/health";
 import { controlService } from "../../api/service";
 import { formatSentence, plural } from "../../format";
+import { manualUrl } from "../../manual";
 import { may } from "../../session";
 import { Button, Notice, runAction } from "../../ui";
 import "./findings.css";
@@ -46,7 +47,11 @@ export function Findings({ findings }: { findings: Finding[] }) {
       <p>
         {first.remedy.split("`").map((part, index) => (index % 2 ? <code>{part}</code> : part))}
       </p>
-      <p class="small muted">Manual: {first.manual}</p>
+      <p class="small">
+        <a href={manualUrl(first.manual)} target="_blank">
+          Read more in the manual
+        </a>
+      </p>
     </Notice>
   );
   return (
