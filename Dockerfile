@@ -14,13 +14,16 @@ COPY . .
 RUN test -x sarsen || { apt-get update -q && apt-get install -q -y --no-install-recommends make nodejs npm \
     && scripts/console \
     && SARSEN_REQUIRE_CONSOLE=1 cargo build --release --locked -p server --features brokers \
-    && mv target/release/sarsen . && rm -r target; }
+    && scripts/manual && mv target/release/sarsen target/manual . && rm -rf target .tools; }
+# A prebuilt binary may come without the manual.
+RUN mkdir -p manual
 
 FROM ${BASE}
 RUN apt-get update -q \
     && apt-get install -q -y --no-install-recommends ca-certificates curl \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=builder /source/sarsen /usr/bin/
+COPY --from=builder /source/manual /usr/share/sarsen/manual
 COPY docker/docker-entrypoint.sh docker/sarsen-health /usr/bin/
 # Support any user ID: /data and /state are world-writable, and certificates in /root are reachable.
 RUN ln -s sarsen /usr/bin/minio && ln -s sarsen /usr/bin/mc && minio --version && mc --version \

@@ -111,6 +111,7 @@ require_release_tools() {
     require 'command -v dpkg-shlibdeps && command -v objdump && command -v help2man' \
         dpkg-dev binutils help2man
     require 'command -v rpmbuild' rpm
+    require_mdbook
 }
 
 # Installs a conda-forge package into .tools, unless its program is in PATH.

@@ -30,6 +30,8 @@ jobs:
           git config --global --add safe.directory "$PWD"
           scripts/console
           SARSEN_REQUIRE_CONSOLE=1 cargo build --release --locked -p server --features brokers
+          # Installs mdBook before the signing key is present.
+          scripts/manual
       - name: Sign and package it
         env:
           KEY: ${{ secrets.MINISIGN_SECRET_KEY }}
@@ -67,9 +69,10 @@ jobs:
         run: |
           image=ghcr.io/${GITHUB_REPOSITORY,,}:${GITHUB_REF_NAME#v}
           docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          tar -xf target/dist/sarsen-*-amd64.tar.gz -C target --strip-components 3 --wildcards '*/share/sarsen/manual'
           for arch in amd64 arm64; do
             tar -xf target/dist/latest-linux-"$arch".bundle -C target sarsen
-            tar -c Dockerfile docker -C target sarsen | docker buildx build --push \
+            tar -c Dockerfile docker -C target sarsen manual | docker buildx build --push \
               --platform "linux/$arch" --build-arg BUILDER=debian:12-slim --tag "$image-$arch" -
           done
           docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"

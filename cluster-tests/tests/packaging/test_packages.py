@@ -124,7 +124,8 @@ def test_tarball_has_the_files_of_a_prefix_owned_by_root(dist):
         members = archive.getmembers()
     assert {(member.uid, member.gid) for member in members} == {(0, 0)}
     modes = {member.name.partition("/")[2]: member.mode for member in members if not member.isdir()}
-    assert {name: mode for name, mode in modes.items() if "/man1/sarsen-" not in name} == {
+    assert modes["share/sarsen/manual/reference/commands/cp.html"] == 0o644
+    assert {name: mode for name, mode in modes.items() if not re.search("/man1/sarsen-|/manual/", name)} == {
         "bin/sarsen": 0o755,
         "lib/sarsen/installer": 0o755,
         "lib/systemd/system/sarsen-install.socket": 0o644,
