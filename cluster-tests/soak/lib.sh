@@ -26,6 +26,7 @@ install_server() { # PROFILE
 use_server() { # PROFILE
     require_full_test_tools
     require_peers
+    require_mdbook
     export SARSEN_BINARY=$state/$1/sarsen
 }
 
@@ -56,6 +57,15 @@ require_kubernetes() {
     micromamba create --quiet --yes -p "$KUBERNETES_TOOLS" -c conda-forge "${packages[@]}" ||
         fail "could not install Kubernetes with micromamba"
     echo "${packages[*]}" > "$KUBERNETES_TOOLS/installed.txt"
+}
+
+# The recipes install their own SDKs.
+require_recipe_tools() {
+    require 'command -v javac && command -v mvn' default-jdk-headless maven
+    require_conda go go-nocgo=1.26
+    require_conda node nodejs=22
+    require_conda restic restic=0.18.1
+    export RUN_RECIPES=1
 }
 
 require_key_server_peers() {

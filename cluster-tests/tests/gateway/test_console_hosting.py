@@ -1,5 +1,7 @@
 """The console's assets, its sub-path, and its effects on the S3 port."""
 
+import contextlib
+import gzip
 import http.client
 import re
 
@@ -62,6 +64,13 @@ def test_sub_path_works_stripped_or_not_and_sandboxes_s3():
         assert (status, headers["content-security-policy"]) == (200, "sandbox")
 
 
+def get_raw_path(server, path):
+    """Requests a path from the console without normalizing it, and returns the status."""
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", server.console_port, timeout=30)) as connection:
+        connection.request("GET", path)
+        return connection.getresponse().status
+
+
 def test_development_directory_cannot_be_escaped(tmp_path):
     (tmp_path / "dist").mkdir()
     (tmp_path / "secret").write_text("secret")
@@ -70,7 +79,28 @@ def test_development_directory_cannot_be_escaped(tmp_path):
         (tmp_path / "dist/index.html").write_text("edited")
         assert Gateway(server).get("").text == "edited"
         for path in "/../secret", f"/{tmp_path}/secret":
-            connection = http.client.HTTPConnection("127.0.0.1", server.console_port, timeout=30)
-            connection.request("GET", path)
-            assert connection.getresponse().status == 404
-            connection.close()
+            assert get_raw_path(server, path) == 404
+
+
+def test_manual_is_served_in_a_sandbox_or_else_redirects_to_its_source(tmp_path):
+    site = tmp_path / "site"
+    (tmp_path / "secret.html").write_text("secret")
+    with with_console(Server(drives=1, variables={"SARSEN_MANUAL_DIR": str(site)})) as server:
+        gateway = Gateway(server)
+        assert gateway.get("manual").headers["Location"] == "manual/"
+        assert gateway.get("manual/").headers["Location"].endswith("/blob/main/docs/README.md")
+        site.mkdir()
+        (site / "index.html").write_text("identity")
+        (site / "index.html.gz").write_bytes(gzip.compress(b"gzip"))
+        for coding in "identity", "gzip":
+            page = gateway.get("manual/", headers={"Accept-Encoding": coding})
+            assert page.text == coding
+            assert page.headers["Content-Security-Policy"].startswith("sandbox allow-scripts;")
+        for path in "../secret.html", f"{tmp_path}/secret.html", "missing.js":
+            assert get_raw_path(server, f"/manual/{path}") == 404
+        assert get_raw_path(server, "/manual/%2e%2e/secret.html") == 303
+
+
+def test_manual_url_redirects_to_another_site():
+    with with_console(Server(drives=1, variables={"SARSEN_MANUAL_URL": "https://example.test/help"})) as server:
+        assert Gateway(server).get("manual/faq.html").headers["Location"] == "https://example.test/help/faq.html"
