@@ -107,7 +107,7 @@ impl CookieJar<'_> {
     /// Deletes a cookie that the request has.
     pub(crate) fn remove<T: Cookie>(&self, response: &mut HeaderMap) {
         for name in self.names::<T>(SECURE_PREFIX).chain(self.names::<T>("")) {
-            if self.raw_value(&name).is_some() {
+            if !self.raw_values(&name).is_empty() {
                 append::<T>(response, &name, "", 0);
             }
         }
@@ -118,17 +118,28 @@ impl CookieJar<'_> {
             .map(move |part| format!("{prefix}sarsen-{}-{:.8}-{part}", T::KIND, self.deployment))
     }
 
+    /// Returns a cookie's value, unless there are several. Without HTTPS, a website on a sibling
+    /// domain or another port can add one, to make the user work in its author's session.
     fn raw_value(&self, name: &str) -> Option<&str> {
+        match self.raw_values(name)[..] {
+            [value] => Some(value),
+            _ => None,
+        }
+    }
+
+    fn raw_values(&self, name: &str) -> Vec<&str> {
         // Other applications on this host may set cookies that are not valid text.
         let lines = self.headers.get_all(COOKIE).into_iter();
-        let mut pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-        pairs.find_map(|pair| {
-            str::from_utf8(pair)
-                .ok()?
-                .trim()
-                .strip_prefix(name)?
-                .strip_prefix('=')
-        })
+        let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        pairs
+            .filter_map(|pair| {
+                str::from_utf8(pair)
+                    .ok()?
+                    .trim()
+                    .strip_prefix(name)?
+                    .strip_prefix('=')
+            })
+            .collect()
     }
 }
 

@@ -12,6 +12,9 @@ pub type ConsoleResponse = Response<ConsoleBody>;
 pub(crate) type ConsoleBody = UnsyncBoxBody<Bytes, BodyError>;
 
 /// The headers that a response gets unless its handler has set them.
+///
+/// Only pages have a `Cross-Origin-Opener-Policy`. The HTML Standard turns a navigation to a
+/// sandboxed response with that header into a network error, which would break share links.
 const DEFAULT_HEADERS: [(&str, &str); 6] = [
     ("cache-control", "no-store"),
     ("content-security-policy", "sandbox; frame-ancestors 'self'"),

@@ -107,6 +107,16 @@ async fn route_api(
     route: &str,
     body: IncomingBody,
 ) -> Result<ConsoleResponse, Error> {
+    // Browsers send `SameSite` cookies from sibling domains and other ports, where websites may be.
+    let site = ctx.head.headers.get("sec-fetch-site");
+    if site.is_some_and(|site| site != "same-origin" && site != "none") {
+        let message = "Another website sent this request. Open the console and try again there.";
+        return Err(Error::new(
+            StatusCode::FORBIDDEN,
+            "CrossSiteRequest",
+            message,
+        ));
+    }
     // Links and media elements cannot set headers.
     let is_download = is_read(ctx) && matches!(route, "download" | "zip");
     if !is_download && !ctx.head.headers.contains_key(CSRF_HEADER) {
