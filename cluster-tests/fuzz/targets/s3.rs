@@ -222,6 +222,7 @@ pub(super) fn xml(input: &[u8]) -> Option<()> {
         .or_else(|| check_replication(input))
         .or_else(|| check_lifecycle(input))
         .or_else(|| check_notification(input))
+        .or_else(|| s3_types::parse_website(input).ok().map(drop))
         .or_else(|| s3_types::parse_versioning(input).ok().map(drop))
         .or_else(|| s3_types::parse_cors(input).ok().map(drop))
         .or_else(|| s3_types::parse_public_access_block(input).ok().map(drop))

@@ -36,12 +36,13 @@ const OBJECT_LOCK: &str = "object-lock.xml";
 const LIFECYCLE: &str = "lifecycle.xml";
 const QUOTA: &str = "quota.json";
 const CORS: &str = "cors.xml";
+const WEBSITE: &str = "website.xml";
 const PUBLIC_ACCESS_BLOCK: &str = "public-access-block.xml";
 const OWNERSHIP: &str = "ownership-controls.xml";
 const NOTIFICATION: &str = "notification.xml";
 const REMOTE_TARGETS: &str = "bucket-targets.json";
 /// Every file that MinIO or Sarsen exports, with its key in the import report.
-const REPORT_KEYS: [(&str, &str); 13] = [
+const REPORT_KEYS: [(&str, &str); 14] = [
     (POLICY, "policy"),
     (TAGS, "tagging"),
     (VERSIONING, "versioning"),
@@ -51,6 +52,7 @@ const REPORT_KEYS: [(&str, &str); 13] = [
     (NOTIFICATION, "notification"),
     (QUOTA, "quota"),
     (CORS, "cors"),
+    (WEBSITE, "website"),
     (PUBLIC_ACCESS_BLOCK, "publicAccessBlock"),
     (OWNERSHIP, "ownershipControls"),
     ("replication.xml", "replication"),
@@ -106,9 +108,11 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
     let lifecycle = rules.map(|rules| (LIFECYCLE, lifecycle_configuration(rules)));
     let rules = bucket.notification.as_ref();
     let events = rules.map(|rules| (NOTIFICATION, s3_types::notification_configuration(rules)));
+    let website = bucket.website.as_ref();
+    let website = website.map(|website| (WEBSITE, s3_types::website_configuration(website)));
     let all = [
         events, versioning, lock, cors, block, ownership, tags, policy, encryption, lifecycle,
-        quota,
+        quota, website,
     ];
     Ok(all.into_iter().flatten().collect())
 }
@@ -356,6 +360,7 @@ async fn import_setting(
         OBJECT_LOCK => Action::PutBucketObjectLockConfiguration,
         QUOTA => Action::SetBucketQuota,
         CORS => Action::PutBucketCORS,
+        WEBSITE => Action::PutBucketWebsite,
         PUBLIC_ACCESS_BLOCK => Action::PutBucketPublicAccessBlock,
         OWNERSHIP => Action::PutBucketOwnershipControls,
         _ => return Err(unknown()),
@@ -394,6 +399,9 @@ async fn import_setting(
             let (versioning, exclusions) = parse_versioning(file)?;
             set_versioning_command(bucket, versioning, exclusions)
         }
+        WEBSITE => set(BucketSetting::Website(Some(
+            s3_types::parse_website(file)?.into(),
+        ))),
         CORS => set(BucketSetting::Cors(Some(
             s3_types::parse_cors(file)?.into(),
         ))),

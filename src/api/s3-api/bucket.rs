@@ -329,18 +329,12 @@ pub(crate) fn get_acl(
     ))
 }
 
-/// Handles `DeleteBucketWebsite` as a no-op, since no bucket has a website.
-pub(crate) fn delete_website(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
-    req.bucket(&op.bucket)?;
-    Ok(S3Response::empty(StatusCode::NO_CONTENT))
-}
-
 pub(crate) fn get_unset_config(
     op: &GetAbsentConfiguration,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
     req.bucket(&op.bucket)?;
-    Ok(S3Response::xml(StatusCode::OK, op.kind.response()?))
+    Ok(S3Response::xml(StatusCode::OK, op.kind.response()))
 }
 
 /// Handles `PutBucketAcl`. Accepts only the existing private ACL, and changes nothing.

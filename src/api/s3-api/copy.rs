@@ -148,7 +148,15 @@ impl store::Body for CopyBody {
 fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> CopyBody {
     let requested = new_metadata(op.new.clone());
     let (headers, user) = match op.metadata {
-        Directive::Copy => (source.headers, source.user),
+        Directive::Copy => {
+            // As in AWS, a website redirect comes from the request and never from the source.
+            let is_redirect =
+                |(name, _): &(String, String)| name == s3_types::WEBSITE_REDIRECT_HEADER;
+            let mut headers = source.headers;
+            headers.retain(|header| !is_redirect(header));
+            headers.extend(requested.headers.into_iter().filter(is_redirect));
+            (headers, source.user)
+        }
         Directive::Replace => (requested.headers, requested.user),
     };
     let tags = match op.tagging {
@@ -204,7 +212,9 @@ fn full_copy_range(
     check_size(source.size)?;
     let same = (&op.source.bucket, &op.source.key) == (&op.bucket, &op.key);
     let changes_class = op.has_storage_class || op.new.storage_class != source.class;
-    let unchanged = op.metadata == Directive::Copy && !changes_class && !encrypted;
+    let keeps_metadata =
+        op.metadata == Directive::Copy && op.new.headers.website_redirect.is_none();
+    let unchanged = keeps_metadata && !changes_class && !encrypted;
     if same && op.source.version.is_none() && unchanged {
         return Err(S3Error::invalid_request(
             "This copy request is illegal because it is trying to copy an object to itself \

@@ -11,7 +11,7 @@ use iam::Iam;
 use kms::Keyring;
 use notify::{ListenRequest, Notifier};
 use replication::Replicator;
-use s3_types::{Domains, ErrorCode, Owner, S3Error};
+use s3_types::{Domains, ErrorCode, Owner, S3Error, WebsiteEndpoint};
 use store::{Store, Upload};
 use tokio::sync::mpsc;
 use types::{BucketId, BucketName, ObjectKey, SequenceNumber};
@@ -38,6 +38,8 @@ pub struct S3HandlerConfig {
     pub region: Option<String>,
     /// The base domains for virtual-hosted-style requests.
     pub domains: Domains,
+    /// How visitors reach websites; `None` if this node does not serve them.
+    pub website: Option<WebsiteEndpoint>,
     /// Provides bucket keys for SSE-S3 and SSE-KMS.
     pub keyring: Arc<Keyring>,
     /// The encryption to use if neither the request nor the bucket specifies one.
@@ -63,6 +65,7 @@ pub struct S3Handler {
     pub(crate) encryption: Option<s3_types::Encryption>,
     region: Option<String>,
     pub(crate) domains: Domains,
+    pub(crate) website: Option<WebsiteEndpoint>,
     pub(crate) body_idle_timeout: Duration,
     pub(crate) iam: Arc<Iam>,
     pub(crate) quotas: Arc<Quotas>,
@@ -88,6 +91,7 @@ impl S3Handler {
             encryption: config.encryption,
             region: config.region,
             domains: config.domains,
+            website: config.website,
             body_idle_timeout: config.body_idle_timeout,
             iam: config.iam,
             quotas: config.quotas,

@@ -116,6 +116,10 @@ pub(crate) fn new_metadata(new: NewObject) -> ObjectMetadata {
         ("content-language", new.headers.content_language),
         ("cache-control", new.headers.cache_control),
         ("expires", new.headers.expires),
+        (
+            s3_types::WEBSITE_REDIRECT_HEADER,
+            new.headers.website_redirect,
+        ),
     ];
     let headers = fields
         .into_iter()

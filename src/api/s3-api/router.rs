@@ -13,8 +13,8 @@ use http::header::{CONNECTION, EXPECT, HeaderName, SERVER, VARY, X_CONTENT_TYPE_
 use http::request::Parts;
 use http::{Method, Request, Response, StatusCode};
 use iam::{
-    ClientConnection, IncomingBody, REQUEST_ID, RequestInfo, new_request_id, request_span,
-    run_to_completion,
+    ClientConnection, IncomingBody, REQUEST_ID, RequestInfo, WebsiteRequest, new_request_id,
+    request_span, run_to_completion,
 };
 use s3_types::{ErrorCode, Extension, Op, S3Error};
 use tracing::Instrument;
@@ -181,7 +181,10 @@ impl S3Handler {
             .await?;
         let ctx = Arc::clone(&req.ctx);
         let state = Arc::clone(&req.state);
-        let object = authorization::looked_up_key(&op);
+        let is_website = head.extensions.get::<WebsiteRequest>().is_some();
+        let object = authorization::looked_up_key(&op).filter(|(bucket, _)| {
+            !is_website || authorization::depends_on_tags(&ctx, &state, bucket)
+        });
         let stale_check = StaleBucketCheck::for_op(&op, &state, is_stale);
         let mut result = match req.extension.take() {
             None => self.dispatch(op, req, || request_url(head, client)).await,
@@ -264,7 +267,11 @@ impl S3Handler {
             }
             Op::GetBucketAcl(op) => bucket::get_acl(self, &op, &req),
             Op::PutBucketAcl(op) => bucket::put_acl(self, op, req).await,
-            Op::DeleteBucketWebsite(op) => bucket::delete_website(&op, &req),
+            Op::GetBucketWebsite(op) => settings::get_website(self, &op, &req),
+            Op::PutBucketWebsite(op) => settings::put_website(self, op, req).await,
+            Op::DeleteBucketWebsite(op) => {
+                settings::delete(self, &op, &req, BucketSetting::Website(None)).await
+            }
             Op::GetAbsentConfiguration(op) => bucket::get_unset_config(&op, &req),
             Op::ListObjects(op) => list::objects(self, &op, &req).await,
             Op::ListObjectsV2(op) => list::objects_v2(self, &op, &req).await,

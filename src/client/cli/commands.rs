@@ -34,6 +34,7 @@ mod tag;
 mod update;
 mod version;
 mod watch;
+mod website;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -195,6 +196,9 @@ pub(crate) enum Command {
     /// Manage a bucket's CORS rules.
     #[command(subcommand)]
     Cors(cors::CorsCommand),
+    /// Serve a bucket as a static website.
+    #[command(subcommand)]
+    Website(website::WebsiteCommand),
     /// Manage a bucket's public access block.
     #[command(subcommand)]
     PublicAccess(bucket_access::PublicAccessCommand),
@@ -330,6 +334,7 @@ impl Command {
             Self::Idp(subcommand) => subcommand.run(&session).await,
             Self::Support(support) => support.command.run(&session).await,
             Self::Version(subcommand) => subcommand.run(&session).await,
+            Self::Website(subcommand) => subcommand.run(&session).await,
             Self::Cors(subcommand) => subcommand.run(&session).await,
             Self::PublicAccess(subcommand) => subcommand.run(&session).await,
             Self::Ownership(subcommand) => subcommand.run(&session).await,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use drive::FormatLevel;
 use lifecycle::Rules;
 use s3_types::{
-    CorsRule, NotificationRule, ObjectOwnership, PublicAccessBlock, VersioningExclusions,
+    CorsRule, NotificationRule, ObjectOwnership, PublicAccessBlock, VersioningExclusions, Website,
 };
 use serde::{Deserialize, Serialize};
 use types::{BucketId, Epoch, ObjectLockConfig};
@@ -48,6 +48,8 @@ pub enum BucketSetting {
     Replication(ReplicationChange),
     /// The CORS rules.
     Cors(Option<Shared<Vec<CorsRule>>>),
+    /// The website configuration.
+    Website(Option<Shared<Website>>),
     /// The public access block.
     PublicAccessBlock(Option<PublicAccessBlock>),
     /// The object ownership.
@@ -77,6 +79,7 @@ impl BucketSetting {
             Self::ObjectLock(_)
             | Self::Lifecycle(_)
             | Self::Cors(_)
+            | Self::Website(_)
             | Self::PublicAccessBlock(_)
             | Self::Ownership(_)
             | Self::VersioningExclusions(_)
@@ -93,6 +96,7 @@ impl BucketSetting {
             Self::Lifecycle(rules) => rules.is_none(),
             Self::Replication(change) => change.is_exempt_from_limits(),
             Self::Cors(rules) => rules.is_none(),
+            Self::Website(website) => website.is_none(),
             Self::PublicAccessBlock(block) => block.is_none(),
             Self::Ownership(ownership) => ownership.is_none(),
             Self::VersioningExclusions(_) => false,
@@ -109,6 +113,7 @@ impl BucketSetting {
                 bucket.update_replication(|replication| replication.apply(change))
             }
             Self::Cors(rules) => bucket.cors.clone_from(rules),
+            Self::Website(website) => bucket.website.clone_from(website),
             Self::Notification(rules) => bucket.notification.clone_from(rules),
             Self::PublicAccessBlock(block) => bucket.public_access_block = *block,
             Self::Ownership(ownership) => bucket.ownership = *ownership,
@@ -156,6 +161,9 @@ pub struct Bucket {
     /// The CORS rules, which replace the server-wide list of origins.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cors: Option<Shared<Vec<CorsRule>>>,
+    /// The website configuration.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub website: Option<Shared<Website>>,
     /// The default encryption, for requests that specify none.
     pub encryption: Option<Encryption>,
     /// The submitted `BucketKeyEnabled` value. It is only reported back, because a bucket key is
@@ -342,6 +350,7 @@ impl State {
             ownership: None,
             replication: None,
             cors: None,
+            website: None,
             encryption: None,
             bucket_key: None,
             quota: None,

@@ -149,6 +149,7 @@ fn bucket_settings_apply_without_losing_a_field() {
     let expected = format!(r#"{{"versioning":"Enabled","object_lock":{lock}}}"#);
     assert_preserves(&state.buckets["locked"], &expected);
     let site = r#"{"cors":[{"id":"a"}],"public_access_block":{"block_public_acls":true},
+        "website":{"index_suffix":"index.html"},
         "ownership":"BucketOwnerEnforced","versioning_exclusions":{"folders":true}}"#;
     assert_preserves(&state.buckets["site"], site);
 }

@@ -270,6 +270,8 @@ actions! {
         PutBucketTagging
         /// Set a bucket's versioning.
         PutBucketVersioning
+        /// Set a bucket's website configuration.
+        PutBucketWebsite
         /// Set or delete a bucket's default encryption.
         PutEncryptionConfiguration
         /// Set or delete a bucket's lifecycle rules.

@@ -9,6 +9,7 @@ use crate::error::{ErrorCode, S3Error};
 use crate::header_value::{lenient_header_text, non_empty_header};
 use crate::object_lock::lock_from_headers;
 use crate::tags::TagSet;
+use crate::website::WEBSITE_REDIRECT_HEADER;
 
 /// Returns the name of a storage class in `x-amz-storage-class` and in XML.
 pub fn storage_class_name(class: StorageClass) -> &'static str {
@@ -42,6 +43,8 @@ pub struct ObjectHeaders {
     pub cache_control: Option<String>,
     /// `Expires`, as it was sent.
     pub expires: Option<String>,
+    /// `x-amz-website-redirect-location`.
+    pub website_redirect: Option<String>,
     /// `x-amz-meta-*`: lower-case names without the prefix, sorted, and values.
     pub user_metadata: Vec<(String, String)>,
 }
@@ -58,7 +61,8 @@ impl ObjectHeaders {
     ///
     /// # Errors
     ///
-    /// `MetadataTooLarge`, or `InvalidArgument` for a value that is not valid text.
+    /// `MetadataTooLarge`, `InvalidRedirectLocation`, or `InvalidArgument` for a value that is not
+    /// valid text.
     pub fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
         let parsed = Self {
             content_type: non_empty_header(headers, "content-type")?,
@@ -69,6 +73,7 @@ impl ObjectHeaders {
             content_language: non_empty_header(headers, "content-language")?,
             cache_control: non_empty_header(headers, "cache-control")?,
             expires: non_empty_header(headers, "expires")?,
+            website_redirect: website_redirect(headers)?,
             user_metadata: user_metadata(headers)?,
         };
         let system = [
@@ -78,11 +83,26 @@ impl ObjectHeaders {
             &parsed.content_language,
             &parsed.cache_control,
             &parsed.expires,
+            &parsed.website_redirect,
         ];
         let size = system.into_iter().flatten().map(String::len).sum();
         check_size(size, Self::SYSTEM_METADATA_MAX)?;
         Ok(parsed)
     }
+}
+
+fn website_redirect(headers: &HeaderMap) -> Result<Option<String>, S3Error> {
+    /// As in AWS.
+    const LEN_MAX: usize = 2048;
+    let location = non_empty_header(headers, WEBSITE_REDIRECT_HEADER)?;
+    if let Some(location) = &location {
+        check_size(location.len(), LEN_MAX)?;
+        let prefixes = ["/", "http://", "https://"];
+        if !prefixes.iter().any(|prefix| location.starts_with(*prefix)) {
+            return Err(ErrorCode::InvalidRedirectLocation.into());
+        }
+    }
+    Ok(location)
 }
 
 /// Removes `aws-chunked`, which describes the transfer rather than the object.

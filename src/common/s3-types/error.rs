@@ -82,6 +82,7 @@ codes! {
     InvalidPartOrder BAD_REQUEST "The list of parts was not in ascending order. Parts must be ordered by part number."
     InvalidPolicyDocument BAD_REQUEST "The POST policy must be JSON with an expiration and conditions."
     InvalidRange RANGE_NOT_SATISFIABLE "The requested range is not satisfiable."
+    InvalidRedirectLocation BAD_REQUEST "The website redirect location must have a prefix of 'http://' or 'https://' or '/'."
     InvalidRequest BAD_REQUEST "Invalid Request"
     InvalidStorageClass BAD_REQUEST "The storage class you specified is not valid."
     InvalidTag BAD_REQUEST "The tag provided was not a valid tag."

@@ -46,6 +46,7 @@ mod target;
 mod time;
 mod token;
 mod unset_config;
+mod website;
 mod xml;
 
 pub use access::{
@@ -101,6 +102,11 @@ pub use time::{
 };
 pub use token::continuation_token;
 pub use unset_config::UnsetConfiguration;
+pub use website::{
+    PageRequest, RedirectTarget, RoutingRule, WEBSITE_REDIRECT_HEADER, WEBSITE_URL_HEADER, Website,
+    WebsiteEndpoint, WebsiteHosts, WebsiteRedirect, parse_website, website_configuration,
+    website_error_page, website_object_path,
+};
 pub use xml::{
     CompleteUploadResult, CompletedPart, Delete, DeleteEntry, DeleteOutcome, Deleted, Document,
     Element, GrantType, ListedBucket, ListedMetadata, ListedObject, ListedPart, ListedUpload,

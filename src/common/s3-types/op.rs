@@ -145,7 +145,11 @@ ops! {
     bucket PutBucketAcl(BucketTarget),
     /// `GET` of a bucket configuration that is not implemented, and so never set.
     bucket GetAbsentConfiguration(GetAbsentConfiguration),
-    /// `DELETE /bucket?website`: a no-op, since no bucket has a website.
+    /// `GET /bucket?website`.
+    bucket GetBucketWebsite(BucketTarget),
+    /// `PUT /bucket?website`; the body is read by `parse_website`.
+    bucket PutBucketWebsite(BucketTarget),
+    /// `DELETE /bucket?website`.
     bucket DeleteBucketWebsite(BucketTarget),
     /// `GET /bucket`.
     bucket ListObjects(ListObjects),

@@ -3,7 +3,6 @@
 //! Bucket management tools read all of these on every run. A GET therefore returns what S3 returns
 //! when the configuration is not set, while a PUT fails with `NotImplemented`.
 
-use crate::error::ErrorCode;
 use crate::xml::Document;
 
 /// A bucket configuration that cannot be set.
@@ -15,26 +14,19 @@ pub enum UnsetConfiguration {
     Logging,
     /// `?requestPayment`.
     RequestPayment,
-    /// `?website`.
-    Website,
 }
 
 impl UnsetConfiguration {
     /// Returns the document that S3 sends for a bucket without this configuration.
-    ///
-    /// # Errors
-    ///
-    /// The "not found" code of the configuration, where S3 sends an error instead.
-    pub fn response(self) -> Result<String, ErrorCode> {
+    pub fn response(self) -> String {
         match self {
-            Self::Accelerate => Ok(Document::new("AccelerateConfiguration").finish()),
-            Self::Logging => Ok(Document::new("BucketLoggingStatus").finish()),
+            Self::Accelerate => Document::new("AccelerateConfiguration").finish(),
+            Self::Logging => Document::new("BucketLoggingStatus").finish(),
             Self::RequestPayment => {
                 let mut document = Document::new("RequestPaymentConfiguration");
                 document.text("Payer", "BucketOwner");
-                Ok(document.finish())
+                document.finish()
             }
-            Self::Website => Err(ErrorCode::NoSuchWebsiteConfiguration),
         }
     }
 }
@@ -45,11 +37,9 @@ mod tests {
 
     #[test]
     fn responds_as_s3_does_for_unset_configuration() {
-        let website = UnsetConfiguration::Website.response();
-        assert_eq!(website, Err(ErrorCode::NoSuchWebsiteConfiguration));
-        let payer = UnsetConfiguration::RequestPayment.response().unwrap();
+        let payer = UnsetConfiguration::RequestPayment.response();
         assert!(payer.contains("<Payer>BucketOwner</Payer>"), "{payer}");
-        let logging = UnsetConfiguration::Logging.response().unwrap();
+        let logging = UnsetConfiguration::Logging.response();
         assert!(logging.ends_with(
             "<BucketLoggingStatus xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\"></BucketLoggingStatus>"
         ));

@@ -10,7 +10,7 @@
 //! `admin config get` prints keys in the order of their rows.
 
 use std::collections::BTreeSet;
-use std::num::NonZeroU64;
+use std::num::{NonZeroU16, NonZeroU64};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -487,6 +487,20 @@ table! {
         USER_BUCKETS: u64 = number!(), default("10000");
         /// Size of one user's bucket configuration. It includes policies and tags.
         USER_BUCKET_SIZE: u64 = size!(), default("8MiB");
+    }
+
+    pub mod website_listener = Startup("", "the listener for static websites") {
+        /// Same as `--website-address`.
+        WEBSITE_ADDRESS: String = text(), unset("websites are not served");
+    }
+
+    pub mod website = Runtime("website", "host names of static websites") {
+        /// Domains under which a bucket's website is `BUCKET.DOMAIN`.
+        DOMAINS: String = text_as("csv"), default("localhost");
+        /// Custom domains, as a list of `HOST=BUCKET`. They take precedence over bucket names.
+        ALIASES: String = text_as("csv");
+        /// Port in the website URLs that are shown to users; 443 implies HTTPS.
+        PUBLIC_PORT: NonZeroU16 = number!().expecting("a port"), unset("the listener's port");
     }
 
     pub mod target = Shared("", "settings that several kinds of notification targets have") {

@@ -25,7 +25,7 @@ const REQUEST_HEADERS: [&str; 7] = [
     "x-minio-force-delete",
 ];
 /// Name prefixes of the forwarded response headers.
-const RESPONSE_HEADERS: [&str; 9] = [
+const RESPONSE_HEADERS: [&str; 10] = [
     "accept-ranges",
     "connection",
     "content-",
@@ -35,6 +35,7 @@ const RESPONSE_HEADERS: [&str; 9] = [
     "retry-after",
     "x-amz-",
     "x-minio-",
+    s3_types::WEBSITE_URL_HEADER,
 ];
 
 /// Forwards an S3 call. The bucket and key are in the query, because browsers normalize paths.

@@ -144,6 +144,9 @@ pub(crate) struct ServerFlags {
     /// the S3 port is 9000, or else a free port. SARSEN_BROWSER=off disables the console.
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) console_address: Option<String>,
+    /// Listen address for static websites. Without it, they are not served.
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) website_address: Option<String>,
     /// "auto" generates a CA and a server certificate if there are none.
     #[arg(long, value_name = "MODE")]
     pub(crate) tls: Option<String>,

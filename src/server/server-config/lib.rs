@@ -32,6 +32,7 @@ mod values;
 mod variables;
 mod web_console;
 mod webhooks;
+mod website;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -67,6 +68,7 @@ pub use values::{Address, SecretBytes};
 use variables::{Variable, Variables};
 pub use web_console::ConsoleConfig;
 pub use webhooks::{Webhook, Webhooks};
+pub use website::WebsiteConfig;
 
 /// The configuration of a server process.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,6 +77,10 @@ pub struct Config {
     pub address: Address,
     /// The web console.
     pub console: ConsoleConfig,
+    /// The listen address for websites; `None` if this node does not serve them.
+    pub website_address: Option<Address>,
+    /// The host names of websites.
+    pub website: WebsiteConfig,
     /// TLS for client connections.
     pub tls: Tls,
     /// The pools and their drives.
@@ -210,6 +216,8 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
     Ok(Config {
         address,
         console: web_console::read(vars, console_flag, console_default, dev)?,
+        website_address: website::read_address(vars, flags.server.website_address.as_deref())?,
+        website: website::read(vars)?,
         tls,
         pools: drives.pools,
         allow_weaker_pool: flags.server.allow_weaker_pool || vars.get(&pools::ALLOW_WEAKER_POOL)?,

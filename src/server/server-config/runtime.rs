@@ -11,7 +11,9 @@ use settings::table::{api, heal, limits, region, s3, scanner, site, storage_clas
 
 use crate::error::Error;
 use crate::variables::{Variable, Variables};
-use crate::{Config, CorsOrigins, Limits, drives, identity, notify_targets, trust, webhooks};
+use crate::{
+    Config, CorsOrigins, Limits, drives, identity, notify_targets, trust, webhooks, website,
+};
 
 /// The environment at startup, kept to be merged with runtime settings. It contains secrets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -78,6 +80,7 @@ impl Config {
             },
             cors_origins: CorsOrigins::read(&vars, &mut warnings),
             trust: trust::read(&vars)?,
+            website: website::read(&vars)?,
             maintenance: maintenance_config(&vars)?,
             state_limits: state_limits(&vars)?,
             identity: identity::read(&vars, self.startup_env.certs_dir.as_deref(), &mut warnings)?,

@@ -45,6 +45,8 @@ pub struct Metrics {
     pub extensions: IntCounterVec,
     /// CORS preflight requests, by `result`.
     pub preflights: IntCounterVec,
+    /// Requests on the website port, by `status` class.
+    pub website_requests: IntCounterVec,
     /// Requests and traffic by bucket.
     pub buckets: Arc<BucketStats>,
     /// The web console's activity.
@@ -109,6 +111,12 @@ impl Metrics {
                 "CORS preflight requests.",
                 "result",
                 &["allowed", "denied"],
+            )?,
+            website_requests: labeled_counter(
+                "sarsen_website_requests_total",
+                "Requests on the website port.",
+                "status",
+                &["2xx", "3xx", "4xx", "5xx"],
             )?,
             buckets: Arc::default(),
             console: ConsoleCounters::new()?,

@@ -16,3 +16,4 @@ pub mod counters;
 pub mod listen;
 pub mod proxies;
 pub mod tls;
+pub mod website;

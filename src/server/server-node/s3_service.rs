@@ -47,6 +47,7 @@ pub fn s3_handler_config(node: &LocalNode, config: &Config) -> S3HandlerConfig {
         encryption: config.keys.default_encryption.clone(),
         region: config.region.clone(),
         domains: Domains::new(config.domains.iter().map(String::as_str)),
+        website: config.website_endpoint(),
         body_idle_timeout: config.limits.idle_timeout,
         quotas: Arc::clone(&node.quotas),
         notifier: Arc::clone(&node.sources.notifier),

@@ -34,7 +34,8 @@ pub struct StartupGate<S> {
     service: Arc<OnceLock<S>>,
     open: watch::Sender<bool>,
     is_restart: bool,
-    log: Arc<LogBuffer>,
+    /// Provides the reason for the delay. `None` on a port that must not reveal the node's status.
+    log: Option<Arc<LogBuffer>>,
 }
 
 impl<S> Clone for StartupGate<S> {
@@ -43,7 +44,7 @@ impl<S> Clone for StartupGate<S> {
             service: Arc::clone(&self.service),
             open: self.open.clone(),
             is_restart: self.is_restart,
-            log: Arc::clone(&self.log),
+            log: self.log.clone(),
         }
     }
 }
@@ -53,15 +54,25 @@ impl<S> StartupGate<S> {
     /// the admin API, so that clients see no error.
     pub fn new(is_restart: bool, log: &Arc<LogBuffer>) -> Self {
         Self {
+            log: Some(Arc::clone(log)),
+            ..Self::without_status(is_restart)
+        }
+    }
+
+    /// Creates a closed gate that serves no health probes and gives no reason for the delay.
+    pub fn without_status(is_restart: bool) -> Self {
+        Self {
             service: Arc::default(),
             open: watch::Sender::new(false),
             is_restart,
-            log: Arc::clone(log),
+            log: None,
         }
     }
 
     fn holds_back(&self, path: &str) -> bool {
-        !path.starts_with("/minio/") || self.is_restart && path.starts_with("/minio/admin/")
+        self.log.is_none()
+            || !path.starts_with("/minio/")
+            || self.is_restart && path.starts_with("/minio/admin/")
     }
 
     /// Installs `service` and releases the waiting requests.
@@ -94,8 +105,11 @@ impl<S: Service> Service for StartupGate<S> {
         };
         match service {
             Some(service) => service.call(request, caller).await.map(Either::Right),
+            None if self.log.is_none() => {
+                unavailable_response(&request, "not ready yet").map(Either::Left)
+            }
             None => {
-                let reason = self.log.wait_reason();
+                let reason = self.log.as_ref().and_then(|log| log.wait_reason());
                 starting_response(&request, reason.as_deref().unwrap_or(DEFAULT_REASON))
                     .map(Either::Left)
             }
@@ -126,6 +140,10 @@ fn starting_response<B>(request: &Request<B>, reason: &str) -> Response<Full<Byt
             },
         );
     }
+    unavailable_response(request, reason)
+}
+
+fn unavailable_response<B>(request: &Request<B>, reason: &str) -> Response<Full<Bytes>> {
     let (template, content_type) = if is_page_load(request) {
         (STARTING_PAGE, "text/html; charset=utf-8")
     } else {

@@ -17,6 +17,8 @@ pub(crate) struct BannerInfo {
     pub(crate) listening: Vec<SocketAddr>,
     /// Where the web console listens; empty if it is off.
     pub(crate) console: Vec<SocketAddr>,
+    /// Where websites are served; empty if they are off.
+    pub(crate) websites: Vec<SocketAddr>,
     /// The addresses of this machine, for a listener on every interface.
     pub(crate) interfaces: Vec<IpAddr>,
     /// How clients connect.
@@ -97,6 +99,13 @@ fn describe(text: &mut String, info: &BannerInfo) {
     line(text, "S3 API", &endpoints(info, &info.listening).join("  "));
     if !info.console.is_empty() {
         line(text, "Console", &endpoints(info, &info.console).join("  "));
+    }
+    if !info.websites.is_empty() {
+        line(
+            text,
+            "Websites",
+            &endpoints(info, &info.websites).join("  "),
+        );
     }
     if let ClientTransport::GeneratedCa(path) = &info.transport {
         line(text, "Trust", &path.display().to_string());
@@ -202,6 +211,7 @@ mod tests {
         BannerInfo {
             release_build: true,
             listening: vec!["[::]:9000".parse().unwrap()],
+            websites: Vec::new(),
             console: vec!["127.0.0.1:9001".parse().unwrap()],
             interfaces: ["10.0.0.5", "::1", "127.0.0.1"]
                 .map(|ip| ip.parse().unwrap())

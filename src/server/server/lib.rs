@@ -10,6 +10,7 @@ mod commands;
 mod panic_hook;
 mod startup;
 mod web_console;
+mod website;
 
 pub use commands::{CommandError, run};
 pub use startup::Error as StartError;

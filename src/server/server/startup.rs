@@ -73,6 +73,7 @@ use crate::admin_router::{AdminRouter, bucket_cors_rules};
 use crate::banner::{BannerInfo, ClientTransport, render, transport_warning};
 use crate::panic_hook;
 use crate::web_console::ConsoleListener;
+use crate::website::WebsiteListener;
 
 /// An error that prevented the server from starting.
 #[derive(Debug, thiserror::Error)]
@@ -175,6 +176,7 @@ struct Ports<S> {
     metrics: Arc<Metrics>,
     startup_gate: StartupGate<S>,
     console: ConsoleListener,
+    website: WebsiteListener,
     in_memory: InMemoryConnector,
     stop_tx: watch::Sender<bool>,
     /// Yields the number of connections that were still busy at shutdown.
@@ -213,6 +215,9 @@ impl<S: Service> Ports<S> {
         let console = ConsoleListener::start(config, process, log, &server, &stop_rx)
             .await
             .map_err(Error::Bind)?;
+        let website = WebsiteListener::start(config, process, &server, &stop_rx)
+            .await
+            .map_err(Error::Bind)?;
         process.close_unused_sockets();
         let local = server.clone();
         let serving = tokio::spawn(server.serve(listeners, stop_rx));
@@ -225,6 +230,7 @@ impl<S: Service> Ports<S> {
             metrics,
             startup_gate,
             console,
+            website,
             in_memory: Arc::new(move || local.clone().connect_in_memory()),
             stop_tx,
             serving,
@@ -293,13 +299,25 @@ async fn run(
     let service = RequestLogger::new(config.trust.proxies.clone(), Arc::clone(&reloadable), sinks);
     tokio::spawn(reloadable.watch_settings());
     spawn_reporters(&node, ports.acceptor, started.previous_root.take());
+    let service = Arc::new(service);
+    ports
+        .website
+        .open(&config, &node.cluster_state, &ports.metrics, &service);
     let service = ports.console.open(&config, &node, ports.metrics, service);
     ports.startup_gate.open(service);
     let setup = setup_file::run(&config, &node, ports.in_memory);
     background.tasks.spawn(setup);
     let generated_root = started.generated_root.take();
     let console = ports.console.addresses;
-    announce(&config, &node, generated_root, interfaces, console)?;
+    let websites = ports.website.addresses;
+    announce(
+        &config,
+        &node,
+        generated_root,
+        interfaces,
+        console,
+        websites,
+    )?;
     if let Some(certificates) = ports.certificates {
         tokio::spawn(certificates.run_reload_loop(hangups));
     }
@@ -822,6 +840,7 @@ fn announce(
     generated_root: Option<Credential>,
     interfaces: Vec<IpAddr>,
     console: Vec<SocketAddr>,
+    websites: Vec<SocketAddr>,
 ) -> io::Result<()> {
     let transport = client_transport(node.certificates.as_deref());
     let warnings = [
@@ -840,6 +859,7 @@ fn announce(
         release_build: env!("BUILD_PROFILE") == "release",
         listening: node.listening.clone(),
         console,
+        websites,
         interfaces,
         transport,
         root_user: root.map_or_else(String::new, |root| root.access_key),

@@ -76,9 +76,8 @@ impl ConsoleListener {
         config: &Config,
         node: &LocalNode,
         metrics: Arc<Metrics>,
-        api: S,
+        api: Arc<S>,
     ) -> BrowserSupport<Arc<S>> {
-        let api = Arc::new(api);
         let port = self.addresses.first().map(SocketAddr::port);
         if port.is_some() {
             let backend: Arc<dyn Backend> = Arc::new(NodeBackend {

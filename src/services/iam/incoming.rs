@@ -11,6 +11,13 @@ use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
 #[derive(Debug, Clone, Copy)]
 pub struct ConsoleRequest;
 
+/// A request extension that marks an S3 request as built by the website service (decision 0092).
+///
+/// It grants no access. A missing key that the caller could read is reported as missing, even if
+/// the caller may not list the bucket.
+#[derive(Debug, Clone, Copy)]
+pub struct WebsiteRequest;
+
 /// The body of an API request.
 pub enum IncomingBody {
     /// A body that is read from a client connection.

@@ -45,7 +45,7 @@ pub use bucket_settings::{set_versioning_command, versioning_document};
 pub use encryption::{bucket_encryption, set_encryption_command};
 pub use error::{BUCKET_REGION, map_auth_error, map_kms_error};
 pub use guardrails::{Guardrails, exceeds_clock_skew};
-pub use incoming::{ConsoleRequest, IncomingBody};
+pub use incoming::{ConsoleRequest, IncomingBody, WebsiteRequest};
 pub use key_owner::LDAP_PROVIDER;
 pub use request::{REQUEST_ID, current_request_id, new_request_id, request_span, span_request_id};
 pub use request_context::{ClientConnection, RequestContext, base_conditions};

@@ -1,8 +1,8 @@
-//! The operations on a bucket's CORS rules, public access block and ownership controls.
+//! The operations on a bucket's CORS rules, website, public access block and ownership controls.
 
 use cluster_state::{BucketSetting, Command};
-use http::StatusCode;
-use s3_types::{BucketTarget, ErrorCode, S3Error};
+use http::{HeaderName, StatusCode};
+use s3_types::{BucketTarget, ErrorCode, S3Error, WEBSITE_URL_HEADER};
 
 use crate::bucket::configure;
 use crate::handler::S3Handler;
@@ -29,6 +29,41 @@ pub(crate) async fn put_cors(
         )))
     })
     .await
+}
+
+pub(crate) fn get_website(
+    handler: &S3Handler,
+    op: &BucketTarget,
+    req: &S3Request,
+) -> Result<S3Response, S3Error> {
+    let header = HeaderName::from_static(WEBSITE_URL_HEADER);
+    let url = website_url(handler, op);
+    let Some(website) = req.bucket(&op.bucket)?.website else {
+        return Err(S3Error::from(ErrorCode::NoSuchWebsiteConfiguration).with_header(header, url));
+    };
+    let document = s3_types::website_configuration(&website);
+    Ok(S3Response::xml(StatusCode::OK, document).with_header(header, &url))
+}
+
+pub(crate) async fn put_website(
+    handler: &S3Handler,
+    op: BucketTarget,
+    req: S3Request,
+) -> Result<S3Response, S3Error> {
+    let url = website_url(handler, &op);
+    let response = put(handler, op, req, |body| {
+        let website = s3_types::parse_website(body)?;
+        Ok(BucketSetting::Website(Some(website.into())))
+    });
+    Ok(response.await?.with_header_str(WEBSITE_URL_HEADER, &url))
+}
+
+/// Returns the value of [`WEBSITE_URL_HEADER`].
+fn website_url(handler: &S3Handler, op: &BucketTarget) -> String {
+    match &handler.website {
+        Some(endpoint) => endpoint.url(&op.bucket).unwrap_or_else(|| "none".into()),
+        None => "off".into(),
+    }
 }
 
 pub(crate) fn get_public_access_block(

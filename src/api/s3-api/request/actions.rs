@@ -59,6 +59,8 @@ pub(crate) fn required_action(op: &Op) -> Option<Action> {
         Op::GetBucketAcl(_) => Action::GetBucketAcl,
         Op::PutBucketAcl(_) => Action::PutBucketAcl,
         Op::GetAbsentConfiguration(op) => unset_config_action(op.kind),
+        Op::GetBucketWebsite(_) => Action::GetBucketWebsite,
+        Op::PutBucketWebsite(_) => Action::PutBucketWebsite,
         Op::DeleteBucketWebsite(_) => Action::DeleteBucketWebsite,
         Op::ListObjectVersions(_) => Action::ListBucketVersions,
         Op::ListMultipartUploads(_) => Action::ListBucketMultipartUploads,
@@ -132,6 +134,5 @@ fn unset_config_action(kind: UnsetConfiguration) -> Action {
         UnsetConfiguration::Accelerate => Action::GetAccelerateConfiguration,
         UnsetConfiguration::Logging => Action::GetBucketLogging,
         UnsetConfiguration::RequestPayment => Action::GetBucketRequestPayment,
-        UnsetConfiguration::Website => Action::GetBucketWebsite,
     }
 }

@@ -501,6 +501,17 @@ pub(crate) fn looked_up_key(op: &Op) -> Option<(BucketName, ObjectKey)> {
     Some((bucket.clone(), key.clone()))
 }
 
+/// Returns whether the caller's access to a bucket's objects may depend on their tags.
+///
+/// If not, a caller who may read a key learns nothing from `NoSuchKey` that `AccessDenied` would
+/// hide. Otherwise the difference would reveal the objects that their tags protect.
+pub(crate) fn depends_on_tags(ctx: &RequestContext, state: &State, bucket: &BucketName) -> bool {
+    let policies = ctx.policy_set(state, &Resource::Bucket(bucket.clone()));
+    policies
+        .ok()
+        .is_none_or(|policies| policies.uses_object_tags())
+}
+
 /// Replaces `NoSuchKey` and `NoSuchVersion` with `AccessDenied`, unless the caller may send a
 /// listing that would show the key.
 pub(crate) fn mask_not_found(

@@ -31,6 +31,9 @@ pub(crate) fn describe(
             let class = storage_class_name(new.storage_class);
             context.set("s3:x-amz-storage-class", class);
         }
+        if let Some(location) = &new.headers.website_redirect {
+            context.set("s3:x-amz-website-redirect-location", location);
+        }
         describe_encryption(context, request.encryption.as_ref());
     }
     if request.keys.object.is_some() {

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{read_to_string, stdin};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use http::Method;
@@ -42,11 +42,7 @@ impl CorsCommand {
         let request = |method| ApiRequest::new(method, &target.bucket, "").query("cors", "");
         let (record, line) = match &self {
             Self::Set { file, .. } => {
-                let document = if file.as_os_str() == "-" {
-                    read_to_string(stdin()).map_err(Error::Input)?
-                } else {
-                    fs::read_to_string(file).map_err(Error::file(file))?
-                };
+                let document = read_document(file)?;
                 client
                     .send(&request(Method::PUT).body(document).with_content_md5())
                     .await?;
@@ -74,6 +70,15 @@ impl CorsCommand {
             },
         };
         session.output.print(record, line)
+    }
+}
+
+/// Reads a file, or standard input for `-`.
+pub(super) fn read_document(file: &Path) -> Result<String, Error> {
+    if file.as_os_str() == "-" {
+        read_to_string(stdin()).map_err(Error::Input)
+    } else {
+        fs::read_to_string(file).map_err(Error::file(file))
     }
 }
 

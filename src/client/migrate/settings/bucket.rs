@@ -37,6 +37,7 @@ pub(crate) enum BucketSetting {
     Ownership,
     Tags,
     Cors,
+    Website,
     Encryption,
     Quota,
     Notification,
@@ -45,7 +46,7 @@ pub(crate) enum BucketSetting {
 }
 
 impl BucketSetting {
-    pub(super) const ALL: [Self; 12] = [
+    pub(super) const ALL: [Self; 13] = [
         Self::Versioning,
         Self::ObjectLock,
         Self::Policy,
@@ -53,6 +54,7 @@ impl BucketSetting {
         Self::Ownership,
         Self::Tags,
         Self::Cors,
+        Self::Website,
         Self::Encryption,
         Self::Quota,
         Self::Notification,
@@ -70,6 +72,7 @@ impl BucketSetting {
             Self::Ownership => "ownershipControls",
             Self::Tags => "tagging",
             Self::Cors => "cors",
+            Self::Website => "website",
             Self::Encryption => "encryption",
             Self::Quota => "quota",
             Self::Notification => "notification",
@@ -154,6 +157,7 @@ impl BucketSetting {
                 s3_types::tagging(&TagSet::new(tags, TagTarget::Bucket)?)
             }
             Self::Cors => s3_types::cors_configuration(&s3_types::parse_cors(body)?),
+            Self::Website => s3_types::website_configuration(&s3_types::parse_website(body)?),
             Self::Encryption => {
                 s3_types::encryption_configuration(&s3_types::parse_encryption(body)?)
             }

@@ -4,11 +4,10 @@ use crate::action::Action;
 
 /// Bucket actions that policies may name even if they are not implemented. All `EXTRA_` lists
 /// come from the S3 Service Authorization Reference and from MinIO.
-const EXTRA_BUCKET_ACTIONS: [&str; 4] = [
+const EXTRA_BUCKET_ACTIONS: [&str; 3] = [
     "s3:HeadBucket",
     "s3:PutAccelerateConfiguration",
     "s3:PutBucketLogging",
-    "s3:PutBucketWebsite",
 ];
 const EXTRA_OBJECT_ACTIONS: [&str; 4] = [
     "s3:GetObjectVersionForReplication",

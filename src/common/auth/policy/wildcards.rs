@@ -69,7 +69,8 @@ mod tests {
         ListMultipartUploadParts";
     const PUT: &str = "PutBucketAcl PutBucketCORS PutBucketNotification
         PutBucketObjectLockConfiguration PutBucketOwnershipControls PutBucketPolicy
-        PutBucketPublicAccessBlock PutBucketTagging PutBucketVersioning PutEncryptionConfiguration
+        PutBucketPublicAccessBlock PutBucketTagging PutBucketVersioning PutBucketWebsite
+        PutEncryptionConfiguration
         PutLifecycleConfiguration PutObject PutObjectAcl PutObjectLegalHold PutObjectRetention
         PutObjectTagging PutObjectVersionAcl PutObjectVersionTagging PutReplicationConfiguration";
     const LISTEN: &str = "ListenBucketNotification ListenNotification";

@@ -119,6 +119,8 @@ pub(super) fn bucket_op(head: &RequestHead<'_>, bucket: BucketName) -> Result<Op
         (&Method::DELETE, "ownershipControls") => Op::DeleteBucketOwnershipControls(target),
         (&Method::GET, "acl") => Op::GetBucketAcl(target),
         (&Method::PUT, "acl") => Op::PutBucketAcl(target),
+        (&Method::GET, "website") => Op::GetBucketWebsite(target),
+        (&Method::PUT, "website") => Op::PutBucketWebsite(target),
         (&Method::DELETE, "website") => Op::DeleteBucketWebsite(target),
         (&Method::GET, "versions") => Op::ListObjectVersions(list_versions(head.query, bucket)?),
         (&Method::GET, "uploads") => Op::ListMultipartUploads(list_uploads(head.query, bucket)?),
@@ -164,7 +166,6 @@ fn unset_config(selector: &str) -> Option<UnsetConfiguration> {
         "accelerate" => UnsetConfiguration::Accelerate,
         "logging" => UnsetConfiguration::Logging,
         "requestPayment" => UnsetConfiguration::RequestPayment,
-        "website" => UnsetConfiguration::Website,
         _ => return None,
     })
 }
@@ -230,7 +231,6 @@ fn unimplemented_names(selector: &str) -> [&'static str; 3] {
         ],
         "requestPayment" => ["", "PutBucketRequestPayment", ""],
         "session" => ["CreateSession", "", ""],
-        "website" => ["", "PutBucketWebsite", ""],
         _ => unimplemented_minio_names(selector),
     }
 }

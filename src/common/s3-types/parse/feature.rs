@@ -18,8 +18,6 @@ use crate::parse::{RequestHead, SIGNER_PARAMETERS, is_presigned};
 pub enum Feature {
     /// An ACL that grants access beyond the owner.
     Acl,
-    /// `x-amz-website-redirect-location`.
-    WebsiteRedirect,
     /// `x-amz-write-offset-bytes`.
     Append,
     /// Conditions of directory buckets on a delete, which must not be ignored.
@@ -44,7 +42,6 @@ impl Feature {
             Self::Header(name) => return field("header", &name),
             Self::Parameter(name) => return field("query parameter", &name),
             Self::Acl => "An ACL other than private",
-            Self::WebsiteRedirect => "Website redirection",
             Self::Append => "Appending to an object",
             Self::DeleteCondition => "A condition on time or size of a deletion",
             Self::Checksum => "The requested checksum algorithm",
@@ -100,7 +97,6 @@ impl Feature {
         let name = name.strip_prefix("x-amz-")?;
         match name {
             _ if name.starts_with("grant-") => Some(Self::Acl),
-            "website-redirect-location" => Some(Self::WebsiteRedirect),
             "write-offset-bytes" => Some(Self::Append),
             "if-match-initiated-time" | "if-match-last-modified-time" | "if-match-size" => {
                 Some(Self::DeleteCondition)

@@ -119,7 +119,8 @@ fn every_route_has_its_operation() {
         ("DELETE", "/abc?cors", "DeleteBucketCors"),
         ("GET", "/abc?acl", "GetBucketAcl"),
         ("PUT", "/abc?acl", "PutBucketAcl"),
-        ("GET", "/abc?website", "GetAbsentConfiguration"),
+        ("GET", "/abc?website", "GetBucketWebsite"),
+        ("PUT", "/abc?website", "PutBucketWebsite"),
         ("DELETE", "/abc?website", "DeleteBucketWebsite"),
         ("GET", "/abc", "ListObjects"),
         (
@@ -193,11 +194,6 @@ fn detects_unsupported_features() {
         ),
         ("x-amz-checksum-new", "AA==", Feature::Checksum),
         ("x-amz-grant-read", "id=1", Feature::Acl),
-        (
-            "x-amz-website-redirect-location",
-            "/x",
-            Feature::WebsiteRedirect,
-        ),
         ("x-amz-write-offset-bytes", "0", Feature::Append),
     ];
     for (name, value, feature) in table {

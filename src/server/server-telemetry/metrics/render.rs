@@ -225,6 +225,7 @@ fn requests(page: &mut Page, metrics: &Metrics) {
     page.collect(&metrics.skewed);
     page.collect(&metrics.extensions);
     page.collect(&metrics.preflights);
+    page.collect(&metrics.website_requests);
     page.collect(&metrics.in_flight);
     let name = "minio_s3_requests_waiting_total";
     let waiting = metrics.admission.waiting_requests() as u64;
