@@ -6,9 +6,12 @@ export interface Route {
   query: Record<string, string | undefined>;
 }
 
-export type QueryParameters = Record<string, string | number | boolean | string[] | undefined>;
+export type QueryParameters = Record<
+  string,
+  string | number | boolean | string[] | null | undefined
+>;
 
-/** Encodes a query string with its leading `?`. Omits undefined values and repeats arrays. */
+/** Encodes a query string with its leading `?`. Omits absent values and repeats arrays. */
 export function encodeQuery(query: QueryParameters = {}): string {
   const pairs = Object.entries(query).flatMap(([name, values]) =>
     [values ?? []]

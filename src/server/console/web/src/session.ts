@@ -3,39 +3,8 @@ import { type Signal, signal } from "@preact/signals";
 import { admin, requestJson, sessionEvents } from "./api/client";
 import { ignoreStatus } from "./api/error";
 import { folderOf } from "./api/objects";
+import type { CallerInfo } from "./api/schema";
 import { closeAllDialogs } from "./ui";
-
-/** A bucket or prefix to which the user has some access. */
-export interface LocationAccess {
-  bucket: string;
-  prefix: string;
-  list: boolean;
-  read: boolean;
-  write: boolean;
-  delete: boolean;
-}
-
-/** The response of `whoami`. */
-export interface Session {
-  user: string;
-  displayName: string;
-  provider: string;
-  accessKey: string;
-  expiration?: string;
-  groups: string[];
-  policies: string[];
-  /** The actions that are allowed on the whole cluster. */
-  actions: string[];
-  locations: LocationAccess[];
-  keyLifetimeMaxSecs: number;
-  /** The longest retention that the deployment accepts, such as `90d`. */
-  maxRetention: string | null;
-  blocksPublicAccess: boolean;
-  stateAgeSecs: number;
-  hasQuorum: boolean;
-  deploymentId: string;
-  version: string;
-}
 
 export interface ConsoleConfig {
   ldap: boolean;
@@ -45,7 +14,7 @@ export interface ConsoleConfig {
   region: string;
 }
 
-export const session = signal<Session | undefined>(undefined);
+export const session = signal<CallerInfo | undefined>(undefined);
 export const config = signal<ConsoleConfig | undefined>(undefined);
 /** A message for the sign-in page about how the last session ended. */
 export const sessionNotice = signal("");
@@ -64,7 +33,7 @@ sessionEvents.addEventListener("expired", () => {
 export async function loadSession(signal?: AbortSignal): Promise<void> {
   [config.value, session.value] = await Promise.all([
     requestJson<ConsoleConfig>("GET", "api/config", { signal }),
-    admin<Session>("GET", "whoami", { signal }).catch(ignoreStatus(401)),
+    admin("GET", "whoami", { signal }).catch(ignoreStatus(401)),
   ]);
 }
 
@@ -109,7 +78,7 @@ export const OWN_ACCOUNT: Scope = {};
 /** The actions that may succeed. Undefined while they load, and null if the request failed. */
 type Hints = string[] | null | undefined;
 
-const hintCache = new Map<string, { loadedFor?: Session; hints: Signal<Hints> }>();
+const hintCache = new Map<string, { loadedFor?: CallerInfo; hints: Signal<Hints> }>();
 
 /** Returns the hints of a scope. They load on first use, and again whenever the session does. */
 function hintsOf({ bucket, key = "", prefix = folderOf(key) }: Scope): Hints {
@@ -119,7 +88,7 @@ function hintsOf({ bucket, key = "", prefix = folderOf(key) }: Scope): Hints {
   const entry = hintCache.get(id) ?? { hints: signal<Hints>(undefined) };
   if (entry.loadedFor !== current) {
     hintCache.set(id, { ...entry, loadedFor: current });
-    admin<string[]>("GET", "access/hints", { query: { bucket, prefix } })
+    admin("GET", "access/hints", { query: { bucket, prefix } })
       .catch(() => null)
       .then((hints) => (entry.hints.value = hints));
   }

@@ -1,6 +1,7 @@
 /** Requests to the gateway. The session cookie authenticates them; the page holds no keys. */
 import { encodeQuery, type QueryParameters } from "../router";
 import { ApiError } from "./error";
+import type { Routes } from "./schema";
 import { childText } from "./xml";
 
 export { ApiError };
@@ -82,25 +83,48 @@ export async function requestJson<T = void>(
   return (text.trim() ? JSON.parse(text) : undefined) as T;
 }
 
-/** Calls a route below `/minio/admin/v3/`. */
-export function admin<T = void>(method: string, path: string, options?: RequestOptions) {
-  return requestJson<T>(method, `api/admin/${path}`, options);
+/** The admin routes of a method. `scripts/console check` generates `Routes` from openapi.json. */
+export type AdminPath<M extends keyof Routes> = keyof Routes[M] & string;
+type Field<T, K> = T[K & keyof T];
+export type AdminQuery<M extends keyof Routes, P> = Field<Field<Routes[M], P>, "query">;
+export type AdminResponse<M extends keyof Routes, P> = Field<Field<Routes[M], P>, "response">;
+
+interface AdminOptions<M extends keyof Routes, P> extends Omit<RequestOptions, "query"> {
+  query?: AdminQuery<M, P>;
+  json?: Field<Field<Routes[M], P>, "json">;
 }
 
-export function adminFetch(method: string, path: string, options?: RequestOptions) {
-  return request(method, `api/admin/${path}`, options);
+/** Calls a route below `/minio/admin/v3/`, which determines the request and response types. */
+export function admin<M extends keyof Routes, P extends AdminPath<M>>(
+  method: M,
+  path: P,
+  options?: AdminOptions<M, P>,
+) {
+  return requestJson<AdminResponse<M, P>>(method, `api/admin/${path}`, options as RequestOptions);
 }
 
-export async function adminText(method: string, path: string, options?: RequestOptions) {
+export function adminFetch<M extends keyof Routes, P extends AdminPath<M>>(
+  method: M,
+  path: P,
+  options?: AdminOptions<M, P>,
+) {
+  return request(method, `api/admin/${path}`, options as RequestOptions);
+}
+
+export async function adminText<M extends keyof Routes, P extends AdminPath<M>>(
+  method: M,
+  path: P,
+  options?: AdminOptions<M, P>,
+) {
   return (await adminFetch(method, path, options)).text();
 }
 
 /** Calls `onItem` for each JSON line of a response, until it ends or the signal aborts. */
-export async function adminStream<T>(
-  method: string,
-  path: string,
-  options: RequestOptions & { onOpen?: () => void },
-  onItem: (item: T) => void,
+export async function adminStream<M extends keyof Routes, P extends AdminPath<M>>(
+  method: M,
+  path: P,
+  options: AdminOptions<M, P> & { onOpen?: () => void },
+  onItem: (item: AdminResponse<M, P>) => void,
 ): Promise<void> {
   const { body } = await adminFetch(method, path, options);
   options.onOpen?.();

@@ -1,5 +1,6 @@
 import { Gauge, Pause, Play } from "lucide-preact";
 import { admin } from "../../api/client";
+import type { ControlChange, JobKind, JobList, JobStatus } from "../../api/schema";
 import { ALIAS, command, formatCount, formatDuration, visible } from "../../format";
 import { may } from "../../session";
 import {
@@ -39,25 +40,6 @@ const PAUSE_EFFECTS: Record<string, string> = {
   rebalance: "Rebalances and decommissions do not finish.",
 };
 
-interface Job {
-  target: string;
-  state: keyof typeof TONES;
-  hasWork: boolean;
-  waitingFor: string | null;
-  done: number;
-  total: number | null;
-  rate: number;
-  etaSeconds: number | null;
-  lastError: { message: string; ageSeconds: number } | null;
-}
-
-interface JobList {
-  controls: { budget: number | null; speeds: Record<string, number> };
-  budgetPercent: number;
-  nodes: Record<string, { kind: string; speedPercent: number; jobs: Job[]; omitted: number }[]>;
-  unreachable: Record<string, string>;
-}
-
 type Row = ReturnType<typeof toRows>[number];
 
 /** Lists the jobs by kind. A kind without work or errors on any node gets a single row. */
@@ -82,13 +64,13 @@ function toRows(list: JobList) {
   });
 }
 
-function formatProgress({ hasWork, done, total }: Job): string {
+function formatProgress({ hasWork, done, total }: JobStatus): string {
   if (!hasWork) return "–";
   return total ? `${formatCount(done)} of about ${formatCount(total)}` : formatCount(done);
 }
 
 export function BackgroundJobs() {
-  const query = useQuery((signal) => admin<JobList>("GET", "jobs", { signal }), [], {
+  const query = useQuery((signal) => admin("GET", "jobs", { signal }), [], {
     refreshMs: REFRESH_MS,
   });
   const mayChange = may("admin:ConfigUpdate");
@@ -179,7 +161,7 @@ function Description({ row: { kind, target, waitingFor, lastError, omitted } }: 
 }
 
 function Controls({ row: { kind: job, state }, speed }: { row: Row; speed?: number }) {
-  const send = (action: string) => admin("POST", "jobs", { json: { action, job } });
+  const send = (action: "pause" | "resume") => admin("POST", "jobs", { json: { action, job } });
   const effect = PAUSE_EFFECTS[job];
   const pause = () =>
     confirmAction({
@@ -211,17 +193,20 @@ function Controls({ row: { kind: job, state }, speed }: { row: Row; speed?: numb
 }
 
 /** Edits the speed of `job`, or else the budget. */
-function PercentDialog({ job, current }: { job?: string; current?: number | null }) {
+function PercentDialog({ job, current }: { job?: JobKind; current?: number | null }) {
   const [fields, bind] = useFields({ percent: String(current ?? "") });
-  const action = job ? "speed" : "budget";
   const percent = Number(fields.percent) || null;
+  const json: ControlChange = job
+    ? { action: "speed", job, percent }
+    : { action: "budget", percent };
+  const { action } = json;
   return (
     <FormDialog
       title={job ? `Speed of ${job}` : "Budget of each node"}
       submitLabel={`Save ${action}`}
       success={`${capitalize(action)} saved`}
       command={command("admin", "jobs", action, ALIAS, job, String(percent ?? "default"))}
-      onSubmit={() => admin("POST", "jobs", { json: { action, job, percent } })}
+      onSubmit={() => admin("POST", "jobs", { json })}
     >
       <TextField
         label="Percent of the time"

@@ -1,13 +1,6 @@
 import { useState } from "preact/hooks";
+import type { MetricsHistory } from "../../api/schema";
 import { formatBytes } from "../../format";
-
-/** The response of `metrics-history`. Each series has one value per time, or null for a gap. */
-export interface History {
-  /** Evenly spaced Unix times in seconds. */
-  times: number[];
-  series: Record<string, (number | null)[]>;
-  unreachable: string[];
-}
 
 export interface ChartSpec {
   title: string;
@@ -46,7 +39,7 @@ export function Chart({
   history,
 }: {
   spec: ChartSpec;
-  history: History;
+  history: MetricsHistory;
 }) {
   const [cursor, setCursor] = useState<number | undefined>(undefined);
   const last = history.times.length - 1;

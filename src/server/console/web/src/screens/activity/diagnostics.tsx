@@ -17,7 +17,7 @@ export function Diagnostics() {
   };
   const saveProfile = async () => {
     const response = await adminFetch("POST", "profile", {
-      query: { profilerType: "cpu", duration: "10s" },
+      query: { duration: "10s" },
     });
     saveFile("profile.zip", await response.blob());
   };
@@ -62,11 +62,7 @@ export function Diagnostics() {
 }
 
 function Locks() {
-  const query = useQuery(
-    () => admin<{ resource: string; owner: string; elapsed: number }[]>("GET", "top/locks"),
-    [],
-    { refreshMs: 5000 },
-  );
+  const query = useQuery(() => admin("GET", "top/locks"), [], { refreshMs: 5000 });
   return (
     <Async query={query}>
       {(locks) =>

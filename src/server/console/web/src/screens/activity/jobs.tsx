@@ -1,6 +1,7 @@
 import { ListChecks, Plus } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin, adminText } from "../../api/client";
+import type { JobMetric, JobSummary } from "../../api/schema";
 import { ALIAS, command, formatCount, visible } from "../../format";
 import {
   Async,
@@ -21,15 +22,7 @@ import {
 } from "../../ui";
 import { Intro } from "../common/layout";
 
-interface Job {
-  id: string;
-  user: string;
-  started: string;
-  complete: boolean;
-  failed: boolean;
-  cancelled: boolean;
-  rotation: { objects: number; objectsFailed: number; lastError?: string };
-}
+type Job = JobSummary & JobMetric;
 
 const TEMPLATE = `keyrotate:
   apiVersion: v1
@@ -40,18 +33,14 @@ const TEMPLATE = `keyrotate:
 `;
 
 async function listJobs(signal: AbortSignal): Promise<Job[]> {
-  const { jobs } = await admin<{ jobs: Pick<Job, "id" | "user" | "started">[] }>(
-    "GET",
-    "list-jobs",
-    { signal },
-  );
+  const { jobs } = await admin("GET", "list-jobs", { signal });
   return Promise.all(
     jobs.reverse().map(async (job) => {
-      const status = await admin<{ LastMetric: Omit<Job, keyof typeof job> }>("GET", "status-job", {
+      const status = await admin("GET", "status-job", {
         query: { jobId: job.id },
         signal,
       });
-      return { ...job, ...status.LastMetric };
+      return { ...job, ...status.LastMetric! };
     }),
   );
 }

@@ -6,13 +6,6 @@ import { capitalize } from "../common/layout";
 import { Segmented } from "../common/segmented";
 import { EntryTime, StreamControls, useStream } from "./stream";
 
-interface LogEntry {
-  node: string;
-  level: string;
-  time?: string;
-  message: string;
-}
-
 const PAST_LINES = 200;
 const LEVEL_TONES: Record<string, Tone> = { ERROR: "danger", WARN: "warning", INFO: "info" };
 const LEVEL_FILTERS: Record<string, string[] | undefined> = {
@@ -23,7 +16,7 @@ const LEVEL_FILTERS: Record<string, string[] | undefined> = {
 
 export function Logs() {
   const [filter, setFilter] = useState("All");
-  const stream = useStream<LogEntry>(
+  const stream = useStream(
     "log",
     { limit: PAST_LINES },
     (entry) => entry.node + entry.time + entry.message,

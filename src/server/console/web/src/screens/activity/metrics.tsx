@@ -2,11 +2,12 @@ import { ChartLine } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import { fetchFaultTolerance } from "../../api/health";
+import type { MetricsHistory } from "../../api/schema";
 import { formatBytes } from "../../format";
 import { Async, Empty, Notice, useQuery } from "../../ui";
 import { Intro } from "../common/layout";
 import { Segmented } from "../common/segmented";
-import { Chart, type ChartSpec, type History } from "./chart";
+import { Chart, type ChartSpec } from "./chart";
 
 const POINTS_MIN = 13;
 
@@ -82,7 +83,7 @@ const CHARTS: ChartSpec[] = [
 ];
 
 /** Omits the time before the first sample, so that the charts of a new node use their full width. */
-function trimHistory(history: History): History {
+function trimHistory(history: MetricsHistory): MetricsHistory {
   const first = history.series.requests?.findIndex((value) => value !== null) ?? 0;
   const start = Math.max(0, Math.min(first, history.times.length - POINTS_MIN));
   const series = Object.entries(history.series).map(([name, values]) => [
@@ -98,7 +99,7 @@ export function Metrics() {
   const nodes = useQuery((signal) => fetchFaultTolerance(signal), []).data?.nodes ?? [];
   const query = useQuery(
     (signal) =>
-      admin<History>("GET", "metrics-history", {
+      admin("GET", "metrics-history", {
         query: { seconds: RANGES[range], node: node || undefined },
         signal,
       }).then(trimHistory),

@@ -1,5 +1,5 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
-import { adminStream } from "../../api/client";
+import { type AdminResponse, adminStream } from "../../api/client";
 import { ALIAS, command, formatBytes } from "../../format";
 import { Form, Select, Status, Table, TextField } from "../../ui";
 import { useFields } from "../common/fields";
@@ -14,40 +14,23 @@ const SIZES = [2 ** 12, 2 ** 20, 2 ** 26, 2 ** 30].map((bytes) => ({
   label: formatBytes(bytes),
 }));
 
-interface ObjectRates {
-  throughputPerSec: number;
-  servers: { endpoint: string; throughputPerSec: number; err: string }[];
-}
-
-/** A line in the response of any of the tests. */
-interface ResultLine {
-  error?: string;
-  endpoint?: string;
-  PUTStats?: ObjectRates;
-  GETStats?: ObjectRates;
-  drivePerf?: { path: string; writeThroughput?: number; readThroughput?: number; error?: string }[];
-  nodeResults?: { endpoint: string; tx?: number; rx?: number; error?: string }[];
-}
+type TestPath = `speedtest/${"object" | "drive" | "net"}`;
 
 /** Rates in bytes per second. In the network test, writing is sending. */
 interface Measurement {
   target: string;
-  write?: number;
-  read?: number;
-  error?: string;
+  write?: number | null;
+  read?: number | null;
+  error?: string | null;
 }
 
-function toMeasurements({
-  error,
-  endpoint,
-  PUTStats: put,
-  GETStats: get,
-  drivePerf,
-  nodeResults = [],
-}: ResultLine): Measurement[] {
-  if (error && !endpoint) throw new Error(error);
-  if (error) return [{ target: endpoint!, error }];
-  if (put && get) {
+function toMeasurements(line: AdminResponse<"POST", TestPath>): Measurement[] {
+  if ("error" in line && line.error) {
+    if (!line.endpoint) throw new Error(line.error);
+    return [{ target: line.endpoint, error: line.error }];
+  }
+  if ("PUTStats" in line) {
+    const { PUTStats: put, GETStats: get } = line;
     const nodes = put.servers.map(({ endpoint, throughputPerSec, err }) => {
       const reads = get.servers.find((node) => node.endpoint === endpoint);
       return {
@@ -62,14 +45,15 @@ function toMeasurements({
       ...nodes,
     ];
   }
-  if (drivePerf)
-    return drivePerf.map((drive) => ({
-      target: endpoint + drive.path,
+  if ("drivePerf" in line && line.drivePerf)
+    return line.drivePerf.map((drive) => ({
+      target: line.endpoint + drive.path,
       write: drive.writeThroughput,
       read: drive.readThroughput,
       error: drive.error,
     }));
-  return nodeResults.map((node) => ({
+  if (!("nodeResults" in line)) return [];
+  return line.nodeResults.map((node) => ({
     target: node.endpoint,
     write: node.tx,
     read: node.rx,
@@ -77,7 +61,7 @@ function toMeasurements({
   }));
 }
 
-const formatRate = (rate?: number) => rate !== undefined && `${formatBytes(rate)}/s`;
+const formatRate = (rate?: number | null) => rate != null && `${formatBytes(rate)}/s`;
 
 export function SpeedTest() {
   const [{ kind, size, seconds, concurrent }, bind] = useFields({
@@ -99,9 +83,9 @@ export function SpeedTest() {
   const run = async () => {
     const results: Measurement[] = [];
     setRows([]);
-    await adminStream<ResultLine>(
+    await adminStream(
       "POST",
-      `speedtest/${kind}`,
+      `speedtest/${kind}` as TestPath,
       { query, signal: controller.signal },
       (line) => results.push(...toMeasurements(line)),
     );

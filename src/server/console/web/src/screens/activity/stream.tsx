@@ -3,8 +3,7 @@
 import { Download, Pause, Play } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { ApiError, adminStream } from "../../api/client";
-import type { QueryParameters } from "../../router";
+import { ApiError, adminStream, type AdminQuery, type AdminResponse } from "../../api/client";
 import { Button, ErrorNotice, IconButton, Status, saveFile } from "../../ui";
 
 const ENTRIES_MAX = 1000;
@@ -29,12 +28,12 @@ function usePageVisible(): boolean {
  * Hidden tabs disconnect, because all tabs share the browser's six connections to a host.
  * `identify` removes the duplicates of a stream that repeats recent entries on each connection.
  */
-export function useStream<T extends { time?: string }>(
-  path: string,
-  query: QueryParameters,
-  identify?: (entry: T) => string,
+export function useStream<P extends "log" | "trace">(
+  path: P,
+  query: AdminQuery<"GET", P>,
+  identify?: (entry: AdminResponse<"GET", P>) => string,
 ) {
-  type Entry = T & { id: string | number };
+  type Entry = AdminResponse<"GET", P> & { id: string | number; time?: string | null };
   const [entries, setEntries] = useState<Entry[]>([]);
   const [isPaused, setPaused] = useState(false);
   const [error, setError] = useState<unknown>(undefined);
@@ -47,8 +46,8 @@ export function useStream<T extends { time?: string }>(
     const controller = new AbortController();
     const { signal } = controller;
     const received: Entry[] = [];
-    const receive = (entry: T) =>
-      received.push({ ...entry, id: identify?.(entry) ?? nextEntryId++ });
+    const receive = (entry: AdminResponse<"GET", P>) =>
+      received.push(Object.assign({ id: identify?.(entry) ?? nextEntryId++ }, entry));
     const timer = setInterval(() => {
       const batch = received.splice(0).slice(-ENTRIES_MAX).reverse();
       if (batch.length === 0) return;
@@ -89,7 +88,7 @@ export function StreamControls({
   stream,
   children,
 }: {
-  stream: ReturnType<typeof useStream>;
+  stream: ReturnType<typeof useStream<"log" | "trace">>;
   children: ComponentChildren;
 }) {
   const { path, entries, error, isPaused, setPaused } = stream;
@@ -130,7 +129,7 @@ export function StreamControls({
 }
 
 /** The time of an entry to the millisecond, with the date unless it is today. */
-export function EntryTime({ time }: { time?: string }) {
+export function EntryTime({ time }: { time?: string | null }) {
   if (!time) return null;
   const date = new Date(time);
   const isToday = date.toDateString() === new Date().toDateString();

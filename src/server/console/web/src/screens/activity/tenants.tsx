@@ -1,6 +1,7 @@
 import { Gauge, Pencil, Plus, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
+import type { Activity, RateLimit, Scope } from "../../api/schema";
 import { ALIAS, command, formatBytes, formatCount, visible } from "../../format";
 import { may } from "../../session";
 import {
@@ -24,30 +25,16 @@ import { Segmented } from "../common/segmented";
 const REFRESH_MS = 2000;
 const MIB = 2 ** 20;
 const VIEWS = ["Users", "Buckets"] as const;
-const SCOPES = [
+const SCOPES: { value: Scope; label: string }[] = [
   { value: "user", label: "User" },
   { value: "bucket", label: "Bucket" },
 ];
-
-/** Requests and bytes per second. `null` is unlimited. */
-interface RateLimit {
-  requests: number | null;
-  bandwidth: number | null;
-}
 
 interface LimitEntry {
   scope: string;
   /** Empty for root, and `*` for the default. */
   name: string;
   limit: RateLimit;
-}
-
-interface Activity extends LimitEntry {
-  class: "administrator" | "user" | "link" | "anonymous";
-  requests: number;
-  bandwidth: number;
-  rejected: number;
-  active: number;
 }
 
 const isOwnerless = (row: Activity) => row.class === "anonymous" && !row.name;
@@ -63,13 +50,10 @@ function formatLimit({ requests, bandwidth }: RateLimit): string {
 
 export function Busiest() {
   const [view, setView] = useState<(typeof VIEWS)[number]>("Users");
-  const kind = view.toLowerCase();
-  const query = useQuery(
-    (signal) =>
-      admin<{ entries: Activity[]; unreachableNodes: string[] }>("GET", `top/${kind}`, { signal }),
-    [kind],
-    { refreshMs: REFRESH_MS },
-  );
+  const kind = view === "Users" ? "users" : "buckets";
+  const query = useQuery((signal) => admin("GET", `top/${kind}`, { signal }), [kind], {
+    refreshMs: REFRESH_MS,
+  });
   return (
     <>
       <Intro text="The load on all nodes, averaged over about five seconds. Share links and presigned URLs are counted apart from their owner.">
@@ -128,11 +112,11 @@ export function Busiest() {
 }
 
 async function fetchLimits(signal: AbortSignal): Promise<LimitEntry[]> {
-  const all = await admin<Record<string, Record<string, RateLimit>>>("GET", "rate-limits", {
+  const all = await admin("GET", "rate-limits", {
     signal,
   });
   return SCOPES.flatMap(({ value: scope }) =>
-    Object.entries(all[`${scope}s`] ?? {}).map(([name, limit]) => ({ scope, name, limit })),
+    Object.entries(all[`${scope}s`]).map(([name, limit]) => ({ scope, name, limit })),
   );
 }
 

@@ -1,5 +1,6 @@
 import { Info, Radio } from "lucide-preact";
 import { useState } from "preact/hooks";
+import type { TraceEntry } from "../../api/schema";
 import { visible } from "../../format";
 import {
   Checkbox,
@@ -14,18 +15,6 @@ import {
 import { Segmented } from "../common/segmented";
 import { EntryTime, StreamControls, useStream } from "./stream";
 
-interface TraceEntry {
-  nodename: string;
-  funcname: string;
-  time: string;
-  path: string;
-  /** The duration in nanoseconds. */
-  dur: number;
-  error?: string;
-  custom?: { accessKey?: string };
-  http?: { request: { client: string }; response: { statuscode?: number } };
-}
-
 /** In lower case, each is the query parameter that selects it. */
 const KINDS = ["S3", "Storage", "Internal", "Healing", "Scanner", "KMS"];
 
@@ -33,7 +22,7 @@ export function Trace() {
   const [kind, setKind] = useState("S3");
   const [errorsOnly, setErrorsOnly] = useState(false);
   const [slowOnly, setSlowOnly] = useState(false);
-  const stream = useStream<TraceEntry>("trace", {
+  const stream = useStream("trace", {
     [kind.toLowerCase()]: true,
     err: errorsOnly,
     threshold: slowOnly ? "100ms" : undefined,

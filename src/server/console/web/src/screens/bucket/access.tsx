@@ -1,8 +1,9 @@
 import { Globe, Lock, Trash2 } from "lucide-preact";
 import { admin } from "../../api/client";
+import type { UserAccess } from "../../api/schema";
 import { visible } from "../../format";
 import { href } from "../../router";
-import { type LocationAccess, may, s3Endpoint, session } from "../../session";
+import { may, s3Endpoint, session } from "../../session";
 import {
   Async,
   Badge,
@@ -32,8 +33,6 @@ import {
   removePublicRule,
 } from "./public-rules";
 import { Restrictions } from "./restrictions";
-
-type AccessEntry = LocationAccess & { user?: string };
 
 async function loadPolicy(bucket: string, signal?: AbortSignal): Promise<Policy> {
   const policy = parsePolicy(await fetchBucketPolicy(bucket, signal));
@@ -158,14 +157,14 @@ function PublicPrefixDialog({ bucket, policy }: { bucket: string; policy: Policy
 function AccessList({ bucket }: { bucket: string }) {
   const query = useQuery(
     () =>
-      admin<{ entries: AccessEntry[]; truncated: boolean }>("GET", "access/bucket", {
+      admin("GET", "access/bucket", {
         query: { bucket },
       }),
     [bucket],
   );
   const permissionColumns = (["list", "read", "write", "delete"] as const).map((name) => ({
     header: capitalize(name),
-    cell: (entry: AccessEntry) =>
+    cell: (entry: UserAccess) =>
       entry[name] ? <Status tone="ok">Yes</Status> : <span class="muted">No</span>,
   }));
   return (

@@ -1,10 +1,11 @@
 import { useState } from "preact/hooks";
+import type { Credentials } from "../../api/schema";
 import { ALIAS, command, shellQuote } from "../../format";
 import { config, s3Endpoint } from "../../session";
 import { CodeBlock, FormDialog, Select, TextField, openDialog } from "../../ui";
 import { option, withInput } from "../common/commands";
 import { useFields } from "../common/fields";
-import { type Credentials, SecretDialog } from "../common/secrets";
+import { SecretDialog } from "../common/secrets";
 import { Segmented } from "../common/segmented";
 import { createKey } from "../identity/api";
 import { ExpiryField, expirationOf } from "../identity/expiry";

@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import { type Pair, encodeTags, getTags, putTags } from "../../api/objects";
+import type { BucketQuota } from "../../api/schema";
 import { parseVersioning } from "../../api/versioning";
 import { childText, escapeXml } from "../../api/xml";
 import { ALIAS, command, formatBytes, plural, visible } from "../../format";
@@ -28,13 +29,6 @@ import { fetchSetting, saveSetting } from "./api";
 import { DeleteDialog } from "./delete";
 import { ObjectLockPanel } from "./object-lock";
 
-/** A limit of zero means that there is none. */
-interface Quota {
-  size: number;
-  objects?: number;
-  used?: { size: number; objects: number };
-}
-
 const QUOTA_UNITS = ["MiB", "GiB", "TiB", "PiB"].map((label, index) => ({
   label,
   value: String(1024 ** (index + 2)),
@@ -56,7 +50,7 @@ export function General({ bucket }: { bucket: string }) {
     [bucket],
   );
   const quota = useQuery(
-    () => admin<Quota>("GET", "get-bucket-quota", { query: { bucket, usage: "true" } }),
+    () => admin("GET", "get-bucket-quota", { query: { bucket, usage: "true" } }),
     [bucket],
   );
   const tags = useQuery((signal) => getTags({ bucket }, signal), [bucket]);
@@ -198,7 +192,7 @@ function ExclusionsDialog(stored: { bucket: string; prefixes: string[]; folders:
   );
 }
 
-function QuotaForm({ bucket, size, objects = 0, used }: { bucket: string } & Quota) {
+function QuotaForm({ bucket, size, objects = 0, used }: { bucket: string } & BucketQuota) {
   const initialUnit = (
     QUOTA_UNITS.findLast(({ value }) => Number(value) <= (size || 2 ** 30)) ?? QUOTA_UNITS[0]!
   ).value;

@@ -1,6 +1,7 @@
 /** Lifecycle rules: their XML, their description in words, and the dry run. */
 import { admin } from "../../api/client";
 import type { Pair } from "../../api/objects";
+import type { DryRunReport } from "../../api/schema";
 import { childText, children, escapeXml, xmlRecord } from "../../api/xml";
 import { formatBytes, plural, visible } from "../../format";
 import { fetchSetting, saveSetting } from "./api";
@@ -21,13 +22,6 @@ export const EMPTY_FIELDS = {
 
 /** The text of a rule's elements. An empty string stands for an absent element. */
 export type Rule = typeof EMPTY_FIELDS & { tags: Pair[] };
-
-export interface DryRun {
-  scanned: number;
-  totals: Record<string, { count: number; bytes: number }>;
-  examples: { action: string; key: string; size: number; lastModified: string }[];
-  nextMarker?: string;
-}
 
 const EXAMPLES_MAX = 100;
 
@@ -105,13 +99,13 @@ export async function dryRun(
   bucket: string,
   rule: Rule,
   signal: AbortSignal,
-  onProgress: (result: DryRun) => void,
-): Promise<DryRun> {
+  onProgress: (result: DryRunReport) => void,
+): Promise<DryRunReport> {
   const body = rulesToXml([rule]);
-  let result: DryRun = { scanned: 0, totals: {}, examples: [] };
+  let result: DryRunReport = { scanned: 0, totals: {}, examples: [] };
   do {
     const query = { bucket, marker: result.nextMarker };
-    const part = await admin<DryRun>("POST", "lifecycle/dry-run", { query, body, signal });
+    const part = await admin("POST", "lifecycle/dry-run", { query, body, signal });
     const totals = { ...result.totals };
     for (const [action, { count, bytes }] of Object.entries(part.totals)) {
       const before = totals[action] ?? { count: 0, bytes: 0 };

@@ -1,5 +1,6 @@
 import { CalendarClock, Plus } from "lucide-preact";
 import { useState } from "preact/hooks";
+import type { DryRunReport } from "../../api/schema";
 import { ALIAS, command, formatBytes, formatCount, plural, visible } from "../../format";
 import {
   Async,
@@ -25,7 +26,6 @@ import { option } from "../common/commands";
 import { useFields } from "../common/fields";
 import { EnabledStatus, Intro } from "../common/layout";
 import {
-  type DryRun,
   EMPTY_FIELDS,
   type Rule,
   changeRules,
@@ -230,7 +230,7 @@ function addCommand(bucket: string, rule: Rule): string | undefined {
 
 /** Shows what a rule would change now. The result grows while the bucket is being scanned. */
 function Review({ bucket, rule }: { bucket: string; rule: Rule }) {
-  const [result, setResult] = useState<DryRun>({ scanned: 0, totals: {}, examples: [] });
+  const [result, setResult] = useState<DryRunReport>({ scanned: 0, totals: {}, examples: [] });
   const query = useQuery((signal) => dryRun(bucket, rule, signal, setResult), []);
   const totals = Object.entries(result.totals);
   const due = totals.reduce((sum, [, { count }]) => sum + count, 0);

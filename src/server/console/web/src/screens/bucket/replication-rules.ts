@@ -2,6 +2,13 @@
 import { admin, s3 } from "../../api/client";
 import { childText, children, escapeXml, xmlRecord } from "../../api/xml";
 import type { Pair } from "../../api/objects";
+import type {
+  BucketTarget,
+  ReplicationMetrics,
+  ResyncInfo,
+  ResyncTarget,
+  TargetStats,
+} from "../../api/schema";
 import { fetchSetting, saveSetting } from "./api";
 
 /** The optional kinds of change, by their names in `--replicate`. */
@@ -22,37 +29,6 @@ export interface Rule {
   arn: string;
   storageClass: string;
   kinds: Kind[];
-}
-
-export interface Target {
-  arn: string;
-  endpoint: string;
-  secure: boolean;
-  targetbucket: string;
-  bandwidthlimit: number;
-  isOnline: boolean;
-  failedVersions: number;
-  missedDeletions: boolean;
-  plainS3: boolean;
-}
-
-export interface TargetStats {
-  replicationCount: number;
-  completedReplicationSize: number;
-  pendingReplicationCount: number;
-  currentBandwidth: number;
-  lagSeconds: number;
-  failed: { lastHour: { count: number } };
-  lastError?: string;
-}
-
-export interface Scan {
-  arn: string;
-  resyncStatus: string;
-  scannedCount: number;
-  skippedCount: number;
-  replicationCount: number;
-  failedReplicationCount: number;
 }
 
 const READ = "s3:GetReplicationConfiguration";
@@ -137,10 +113,10 @@ export function addTarget(
     credentials: { accessKey: remote.accessKey, secretKey: remote.secretKey },
     bandwidthlimit: remote.limit,
   };
-  return admin<string>("PUT", "set-remote-target", { query: { bucket }, json });
+  return admin("PUT", "set-remote-target", { query: { bucket }, json });
 }
 
-export function setBandwidth(bucket: string, target: Target, bandwidthlimit: number) {
+export function setBandwidth(bucket: string, target: BucketTarget, bandwidthlimit: number) {
   const query = { bucket, update: "true", bandwidth: "true" };
   return admin("PUT", "set-remote-target", { query, json: { ...target, bandwidthlimit } });
 }
@@ -153,15 +129,15 @@ export function startResync(bucket: string, arn: string) {
 export async function fetchOverview(bucket: string, signal: AbortSignal) {
   const [rules, targets] = await Promise.all([
     fetchRules(bucket, signal),
-    admin<Target[]>("GET", "list-remote-targets", { query: { bucket }, signal }),
+    admin("GET", "list-remote-targets", { query: { bucket }, signal }),
   ]);
   const fetchJson = async (query: Record<string, string>, action: string) =>
     rules.length ? JSON.parse((await s3("GET", { bucket, query, action, signal })).text) : {};
-  const [metrics, resyncs] = await Promise.all([
+  const [metrics, resyncs]: [Partial<ReplicationMetrics>, Partial<ResyncInfo>] = await Promise.all([
     fetchJson({ "replication-metrics": "2" }, READ),
     fetchJson({ "replication-reset-status": "" }, RESYNC),
   ]);
   const stats: Record<string, TargetStats | undefined> = metrics.currStats?.Stats ?? {};
-  const scans: Scan[] = resyncs.target ?? [];
+  const scans: ResyncTarget[] = resyncs.target ?? [];
   return { rules, targets, stats, scans };
 }

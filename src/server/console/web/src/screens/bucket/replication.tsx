@@ -1,5 +1,6 @@
 import { Copy, Plus, RefreshCw } from "lucide-preact";
 import { useState } from "preact/hooks";
+import type { BucketTarget, ResyncTarget, TargetStats } from "../../api/schema";
 import {
   ALIAS,
   command,
@@ -33,9 +34,6 @@ import {
   KINDS,
   type Kind,
   type Rule,
-  type Scan,
-  type Target,
-  type TargetStats,
   addTarget,
   changeRules,
   fetchOverview,
@@ -49,7 +47,7 @@ import { RuleButtons } from "./rule-buttons";
 const REFRESH_MS = 3000;
 const MIB = 1 << 20;
 
-const describeTarget = (target?: Target) =>
+const describeTarget = (target?: BucketTarget) =>
   target ? `${target.endpoint}/${target.targetbucket}` : "";
 
 export function Replication({ bucket }: { bucket: string }) {
@@ -91,7 +89,7 @@ function RuleTable({
 }: {
   bucket: string;
   rules: Rule[];
-  targets: Target[];
+  targets: BucketTarget[];
 }) {
   const targetOf = (rule: Rule) => targets.find((target) => target.arn === rule.arn);
   const edit = (rule: Rule) =>
@@ -137,7 +135,12 @@ function RuleTable({
   );
 }
 
-function TargetCard(props: { bucket: string; target: Target; stats?: TargetStats; scan?: Scan }) {
+function TargetCard(props: {
+  bucket: string;
+  target: BucketTarget;
+  stats?: TargetStats;
+  scan?: ResyncTarget;
+}) {
   const { bucket, target, stats, scan } = props;
   const resync = () =>
     confirmAction({
@@ -217,7 +220,12 @@ function TargetCard(props: { bucket: string; target: Target; stats?: TargetStats
 }
 
 /** Adds a rule together with its remote target, or edits a rule and its bandwidth limit. */
-function RuleDialog(props: { bucket: string; rules: Rule[]; stored?: Rule; target?: Target }) {
+function RuleDialog(props: {
+  bucket: string;
+  rules: Rule[];
+  stored?: Rule;
+  target?: BucketTarget;
+}) {
   const { bucket, rules, stored, target } = props;
   const storedLimit = target?.bandwidthlimit ? String(target.bandwidthlimit / MIB) : "";
   const [fields, bind] = useFields({

@@ -1,21 +1,12 @@
 import { ShieldCheck } from "lucide-preact";
 import { admin } from "../../api/client";
+import type { DamageEntry } from "../../api/schema";
 import { ALIAS, command, formatDate, visible } from "../../format";
 import { Async, Empty, Menu, Notice, Status, Table, Time, confirmAction, useQuery } from "../../ui";
 import { option } from "../common/commands";
 import { capitalize } from "../common/layout";
 
 const LISTED_VERSIONS_MAX = 500;
-
-interface DamagedVersion {
-  bucket: string;
-  key: string;
-  state: "lost" | "undecidable" | "unknown";
-  error?: string;
-  versionId?: string;
-  lastModified?: string;
-  previous?: { lastModified: string } | null;
-}
 
 const REMEDIES = {
   lost: "Upload it again, revert it or delete it.",
@@ -24,21 +15,17 @@ const REMEDIES = {
 };
 
 async function listDamage(signal: AbortSignal) {
-  const versions: DamagedVersion[] = [];
-  let marker: string | undefined;
+  const versions: DamageEntry[] = [];
+  let marker: string | null | undefined;
   do {
-    const page = await admin<{ versions: DamagedVersion[]; nextMarker?: string }>(
-      "GET",
-      "damage/list",
-      { query: { marker }, signal },
-    );
+    const page = await admin("GET", "damage/list", { query: { marker }, signal });
     versions.push(...page.versions);
     marker = page.nextMarker;
   } while (marker && versions.length < LISTED_VERSIONS_MAX);
   return { versions, isTruncated: Boolean(marker) };
 }
 
-const pathOf = ({ bucket, key }: DamagedVersion) => visible(`${bucket}/${key}`);
+const pathOf = ({ bucket, key }: DamageEntry) => visible(`${bucket}/${key}`);
 
 export function DamagedVersions() {
   return (
@@ -88,9 +75,9 @@ export function DamagedVersions() {
   );
 }
 
-function DamageMenu({ version }: { version: DamagedVersion }) {
+function DamageMenu({ version }: { version: DamageEntry }) {
   const { bucket, key, versionId, previous } = version;
-  const item = (verb: string, effect: string) => ({
+  const item = (verb: "revert" | "delete", effect: string) => ({
     label: capitalize(verb),
     danger: true,
     onSelect: () =>

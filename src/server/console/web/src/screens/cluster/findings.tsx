@@ -1,4 +1,4 @@
-import type { Finding } from "../../api/health";
+import type { Finding } from "../../api/schema";
 import { controlService } from "../../api/service";
 import { formatSentence, plural } from "../../format";
 import { manualUrl } from "../../manual";

@@ -1,6 +1,7 @@
 import { effect, signal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
+import type { DriveStates, HealJob as StartedJob, HealStatus } from "../../api/schema";
 import { ALIAS, command, formatCount, visible } from "../../format";
 import { session } from "../../session";
 import {
@@ -29,21 +30,6 @@ const STATE_TONES = {
   unknown: "warning",
 } as const;
 
-type DriveStates = { drives: { state: string }[] };
-
-interface HealStatus {
-  summary: "running" | "finished" | "stopped";
-  detail: string;
-  /** The results since the previous poll. */
-  items: {
-    bucket: string;
-    object: string;
-    detail?: string;
-    before: DriveStates;
-    after: DriveStates;
-  }[];
-}
-
 interface HealJob {
   /** `BUCKET/PREFIX`, or empty for all buckets. */
   scope: string;
@@ -65,8 +51,8 @@ effect(() => {
   if (!session.value) healJob.value = undefined;
 });
 
-const healPath = (scope: string) => `heal/${encodeURIComponent(scope)}`;
-const hasMissingShards = ({ drives }: DriveStates) => drives.some(({ state }) => state !== "ok");
+const healPath = (scope: string) => `heal/${encodeURIComponent(scope)}` as const;
+const hasMissingShards = ({ drives }: DriveStates) => drives?.some(({ state }) => state !== "ok");
 
 function addResults(job: HealJob, { summary, detail, items }: HealStatus): HealJob {
   const damaged = items.filter((item) => item.detail || hasMissingShards(item.before));
@@ -92,10 +78,10 @@ async function followJob(initial: HealJob) {
   let job: HealJob = (healJob.value = { ...initial, state: "running", error: undefined });
   while (job.state === "running") {
     await new Promise((resolve) => setTimeout(resolve, POLL_INTERVAL_MS));
-    const next = await admin<HealStatus>("POST", healPath(job.scope), {
+    const next = await admin("POST", healPath(job.scope), {
       query: { clientToken: job.clientToken },
     }).then(
-      (status) => addResults(job, status),
+      (status) => addResults(job, status as HealStatus),
       (error): HealJob => ({ ...job, state: "unknown", error }),
     );
     if (healJob.value !== job) return;
@@ -110,7 +96,7 @@ export function HealDialog() {
   const scope = bucket && `${bucket}/${prefix}`;
   const start = async () => {
     const json = { recursive: true, dryRun, scanMode: deep ? SCAN_MODES.deep : SCAN_MODES.normal };
-    const { clientToken } = await admin<{ clientToken: string }>("POST", healPath(scope), { json });
+    const { clientToken } = (await admin("POST", healPath(scope), { json })) as StartedJob;
     followJob({
       scope,
       clientToken,

@@ -1,5 +1,6 @@
 import { Wrench } from "lucide-preact";
 import { admin } from "../../api/client";
+import type { BackgroundHealStatus } from "../../api/schema";
 import { formatCount, plural } from "../../format";
 import { Async, Button, Card, Meter, Notice, Status, openDialog, useQuery } from "../../ui";
 import { Intro } from "../common/layout";
@@ -7,24 +8,8 @@ import { DamagedVersions } from "./damage";
 import { HealDialog, HealJobCard, healJob } from "./heal-job";
 import { POLLING } from "./status";
 
-interface BackgroundStatus {
-  damaged_versions: number;
-  sets: {
-    disks: {
-      endpoint: string;
-      state: string;
-      healing?: boolean;
-      heal_info?: { objects_total_count: number; items_healed: number };
-    }[];
-  }[];
-}
-
 export function Heal() {
-  const query = useQuery(
-    () => admin<BackgroundStatus>("POST", "background-heal/status"),
-    [],
-    POLLING,
-  );
+  const query = useQuery(() => admin("POST", "background-heal/status"), [], POLLING);
   return (
     <>
       <Intro text="Healing runs automatically. Start a job to check objects now.">
@@ -46,7 +31,7 @@ export function Heal() {
   );
 }
 
-function Rebuilds({ status }: { status: BackgroundStatus }) {
+function Rebuilds({ status }: { status: BackgroundHealStatus }) {
   const drives = status.sets.flatMap((set) => set.disks);
   const healing = drives.filter((drive) => drive.healing);
   const failed = drives.filter((drive) => drive.state !== "ok").length;

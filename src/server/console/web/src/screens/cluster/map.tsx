@@ -1,5 +1,6 @@
 import { Ban, HardDrive, TriangleAlert, X } from "lucide-preact";
-import { type FaultToleranceMap, type MapDrive, type MapSet, driveStone } from "../../api/health";
+import { driveStone } from "../../api/health";
+import type { FaultMap, MapDrive, MapSet } from "../../api/schema";
 import { Badge, Checkbox, Status, StoneRing } from "../../ui";
 import { toggle } from "../common/fields";
 import { DRIVE_STATES, formatTolerance } from "./status";
@@ -11,7 +12,7 @@ const LABELLED_SETS_MAX = 2;
 export type Failures = Record<"node" | "drive", string[]>;
 
 interface Props {
-  map: FaultToleranceMap;
+  map: FaultMap;
   failures: Failures;
   onChange: (failures: Failures) => void;
 }

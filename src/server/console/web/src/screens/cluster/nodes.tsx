@@ -1,6 +1,6 @@
 import { RotateCw } from "lucide-preact";
 import { admin } from "../../api/client";
-import type { AdvisorReport } from "../../api/health";
+import type { NodeInfo, UpdateStatus } from "../../api/schema";
 import { controlService } from "../../api/service";
 import { ALIAS, command, formatDuration } from "../../format";
 import { may } from "../../session";
@@ -17,22 +17,8 @@ import {
 } from "../../ui";
 import { Intro, capitalize } from "../common/layout";
 import { Findings, isFreeze, unfreeze } from "./findings";
-import {
-  RolloutCard,
-  type UpdateStatus,
-  confirmRollout,
-  isUnfinished,
-  useUpdateStatus,
-} from "./rollout";
+import { RolloutCard, confirmRollout, isUnfinished, useUpdateStatus } from "./rollout";
 import { POLLING, Usage } from "./status";
-
-interface NodeInfo {
-  endpoint: string;
-  state: "online" | "initializing" | "offline";
-  version?: string;
-  uptime?: number;
-  drives: { state: string; totalspace?: number; availspace?: number }[];
-}
 
 const NODE_TONES = { online: "ok", initializing: "warning", offline: "danger" } as const;
 
@@ -40,11 +26,7 @@ const sumSpace = (node: NodeInfo, field: "totalspace" | "availspace") =>
   node.drives.reduce((sum, drive) => sum + (drive[field] ?? 0), 0);
 
 export function Nodes() {
-  const info = useQuery(
-    (signal) => admin<{ servers: NodeInfo[]; advisor: AdvisorReport }>("GET", "info", { signal }),
-    [],
-    POLLING,
-  );
+  const info = useQuery((signal) => admin("GET", "info", { signal }), [], POLLING);
   const status = useUpdateStatus().data;
   const roleOf = (node: NodeInfo) => status?.nodes.find(({ address }) => address === node.endpoint);
   const mayRestart = may("admin:ServiceRestart");
@@ -66,7 +48,7 @@ export function Nodes() {
           />
         )}
       </Intro>
-      <Findings findings={info.data?.advisor.findings.filter(isFreeze) ?? []} />
+      <Findings findings={info.data?.advisor?.findings.filter(isFreeze) ?? []} />
       {status?.rollout && isUnfinished(status.rollout) && (
         <RolloutCard rollout={status.rollout} nodes={status.nodes} />
       )}

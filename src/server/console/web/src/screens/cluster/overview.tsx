@@ -1,11 +1,7 @@
 import { Crosshair } from "lucide-preact";
 import { useRef, useState } from "preact/hooks";
-import {
-  type FaultToleranceMap,
-  describeHealth,
-  fetchAdvisor,
-  fetchFaultTolerance,
-} from "../../api/health";
+import { describeHealth, fetchAdvisor, fetchFaultTolerance } from "../../api/health";
+import type { FaultMap } from "../../api/schema";
 import { formatBytes, formatDuration, plural, visible } from "../../format";
 import { href, navigate, route } from "../../router";
 import { may } from "../../session";
@@ -89,7 +85,7 @@ export function Overview() {
   );
 }
 
-function Summary({ map, isFrozen }: { map: FaultToleranceMap; isFrozen: boolean }) {
+function Summary({ map, isFrozen }: { map: FaultMap; isFrozen: boolean }) {
   const { tone, label } = describeHealth(map);
   const isSimulated = [...map.nodes, ...map.sets.flatMap((set) => set.drives)].some(
     (item) => item.assumedFailed,

@@ -1,24 +1,10 @@
 import { admin } from "../../api/client";
+import type { PoolStatus } from "../../api/schema";
 import { ALIAS, command, formatBytes, plural } from "../../format";
 import { may } from "../../session";
 import { Async, Button, Card, Facts, Status, confirmAction, runAction, useQuery } from "../../ui";
 import { Intro, capitalize } from "../common/layout";
 import { POLLING, Usage } from "./status";
-
-interface Pool {
-  id: number;
-  cmdline: string;
-  summary: string;
-  decommissionInfo: {
-    totalSize: number;
-    /** The free space. */
-    currentSize: number;
-    /** This and the following fields are absent unless a decommission has started. */
-    complete?: boolean;
-    objectsDecommissioned?: number;
-    bytesDecommissioned?: number;
-  };
-}
 
 const REBALANCE_STATES = {
   Started: <Status tone="info">Moving objects</Status>,
@@ -30,7 +16,7 @@ export function Pools() {
   return (
     <>
       <Intro text="To add a pool, append its drives to the command line of every node and restart them." />
-      <Async query={useQuery(() => admin<Pool[]>("GET", "pools/list"), [], POLLING)}>
+      <Async query={useQuery(() => admin("GET", "pools/list"), [], POLLING)}>
         {(pools) => (
           <>
             {pools.map((pool) => (
@@ -48,7 +34,7 @@ export function Pools() {
   );
 }
 
-function PoolCard({ pool, canDecommission }: { pool: Pool; canDecommission: boolean }) {
+function PoolCard({ pool, canDecommission }: { pool: PoolStatus; canDecommission: boolean }) {
   const {
     totalSize,
     currentSize,
@@ -82,7 +68,7 @@ function PoolCard({ pool, canDecommission }: { pool: Pool; canDecommission: bool
         items={[
           ["Drives", <span class="mono">{pool.cmdline}</span>],
           // The summary starts with the pool's number and drives, which are already shown.
-          ["Status", capitalize(pool.summary.replace(/^pool \d+ \(.*?\): /, ""))],
+          ["Status", capitalize((pool.summary ?? "").replace(/^pool \d+ \(.*?\): /, ""))],
           ["Raw space used", <Usage total={totalSize} free={currentSize} />],
           [
             "Decommission",
@@ -105,13 +91,7 @@ function PoolCard({ pool, canDecommission }: { pool: Pool; canDecommission: bool
 
 function Rebalance() {
   const query = useQuery(
-    async () =>
-      (
-        await admin<{ pools: { status: keyof typeof REBALANCE_STATES }[] }>(
-          "GET",
-          "rebalance/status",
-        )
-      ).pools[0]!.status,
+    async () => (await admin("GET", "rebalance/status")).pools[0]!.status,
     [],
     POLLING,
   );

@@ -2,6 +2,7 @@
 
 import { Pause, Play } from "lucide-preact";
 import { admin } from "../../api/client";
+import type { NodeUpdateStatus, RolloutStatus, UpdateStatus } from "../../api/schema";
 import { ALIAS, command, formatDate, formatSentence, plural } from "../../format";
 import {
   Button,
@@ -16,40 +17,6 @@ import {
 } from "../../ui";
 import { capitalize } from "../common/layout";
 
-export interface Rollout {
-  kind: string;
-  state: string;
-  inProgress: boolean;
-  version?: string;
-  dryRun: boolean;
-  startedAt: string;
-  /** What the rollout is waiting for, or why it halted. */
-  message: string;
-}
-
-export interface RolloutNode {
-  address: string;
-  online: boolean;
-  version: string;
-  leader: boolean;
-  drained: boolean;
-  /** Whether a new image or package replaces the node's binary. */
-  external: boolean;
-  phase: string;
-  error?: string;
-}
-
-export interface UpdateStatus {
-  enabled: boolean;
-  formatLevel: number;
-  canFinalize: boolean;
-  rollbackVersion?: string;
-  availableVersion?: string;
-  downtimeWarning?: string;
-  rollout?: Rollout;
-  nodes: RolloutNode[];
-}
-
 /** The tones of rollout states and node phases. All others are in progress. */
 const TONES: Record<string, Tone> = {
   done: "ok",
@@ -63,19 +30,19 @@ const TONES: Record<string, Tone> = {
 };
 
 export function useUpdateStatus() {
-  return useQuery((signal) => admin<UpdateStatus>("GET", "update/status", { signal }), [], {
+  return useQuery((signal) => admin("GET", "update/status", { signal }), [], {
     refreshMs: 1500,
   });
 }
 
-export const isUnfinished = ({ state }: Rollout) =>
+export const isUnfinished = ({ state }: RolloutStatus) =>
   ["staging", "running", "paused", "halted"].includes(state);
 
 export function Phase({ name }: { name: string }) {
   return <Status tone={TONES[name] ?? "info"}>{capitalize(name.replaceAll("-", " "))}</Status>;
 }
 
-export function DowntimeNotice({ warning }: { warning?: string }) {
+export function DowntimeNotice({ warning }: { warning?: string | null }) {
   return warning ? (
     <Notice tone="warning" title="This interrupts service">
       {formatSentence(warning)}
@@ -111,13 +78,19 @@ export function confirmRollout(
   });
 }
 
-export function RolloutCard({ rollout, nodes }: { rollout: Rollout; nodes: RolloutNode[] }) {
+export function RolloutCard({
+  rollout,
+  nodes,
+}: {
+  rollout: RolloutStatus;
+  nodes: NodeUpdateStatus[];
+}) {
   const { kind, state, version, dryRun, message } = rollout;
   const total = nodes.filter((node) => node.phase).length;
   const done = nodes.filter(
     ({ phase }) => phase === "done" || (dryRun && phase === "staged"),
   ).length;
-  const control = (verb: string) => () => admin("POST", `update/${verb}`);
+  const control = (verb: "pause" | "resume" | "cancel") => () => admin("POST", `update/${verb}`);
   const cancel = () =>
     confirmAction({
       title: `Cancel the ${kind}?`,

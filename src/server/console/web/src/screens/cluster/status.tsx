@@ -1,4 +1,4 @@
-import type { MapDrive, Tolerance } from "../../api/health";
+import type { MapDrive, Tolerance } from "../../api/schema";
 import { formatBytes, plural } from "../../format";
 import { Meter, type Tone } from "../../ui";
 
@@ -16,7 +16,7 @@ export const DRIVE_STATES: Record<MapDrive["state"], { tone: Tone; label: string
 };
 
 /** Describes how many further failures are tolerated, such as "2 drives or 1 node". */
-export function formatTolerance(tolerance: Tolerance): string {
+export function formatTolerance(tolerance: Tolerance | null): string {
   if (!tolerance) return "Unavailable";
   const { drives, nodes } = tolerance;
   return plural(drives, "drive") + (nodes ? ` or ${plural(nodes, "node")}` : "");

@@ -1,6 +1,7 @@
 import { CircleArrowUp, Undo2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { ApiError, admin } from "../../api/client";
+import type { UpdateStatus } from "../../api/schema";
 import { ALIAS, command } from "../../format";
 import { may } from "../../session";
 import {
@@ -25,7 +26,6 @@ import {
   DowntimeNotice,
   Phase,
   RolloutCard,
-  type UpdateStatus,
   confirmRollout,
   isUnfinished,
   useUpdateStatus,
@@ -61,7 +61,7 @@ export function Update() {
 
 function UpdateView({ status }: { status: UpdateStatus }) {
   const { rollout, nodes, rollbackVersion, availableVersion } = status;
-  const isBusy = rollout && isUnfinished(rollout);
+  const isBusy = !!rollout && isUnfinished(rollout);
   const versions = new Set(nodes.map((node) => node.version).filter(Boolean));
   return (
     <>

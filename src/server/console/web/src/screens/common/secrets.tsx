@@ -1,6 +1,7 @@
 import { Download } from "lucide-preact";
 import type { ComponentChildren, ComponentProps } from "preact";
 import { useState } from "preact/hooks";
+import type { Credentials } from "../../api/schema";
 import { s3Endpoint } from "../../session";
 import {
   Button,
@@ -15,11 +16,6 @@ import {
 import "./common.css";
 
 export const SECRET_LENGTH_MIN = 8;
-
-export interface Credentials {
-  accessKey: string;
-  secretKey: string;
-}
 
 /** Returns a secret with 160 random bits. */
 export function generateSecret(): string {

@@ -1,11 +1,5 @@
-import {
-  type AdvisorReport,
-  driveStone,
-  type FaultToleranceMap,
-  fetchAdvisor,
-  fetchFaultTolerance,
-  type MapSet,
-} from "../../api/health";
+import { driveStone, fetchAdvisor, fetchFaultTolerance } from "../../api/health";
+import type { AdvisorReport, FaultMap, MapSet } from "../../api/schema";
 import { formatBytes } from "../../format";
 import { href } from "../../router";
 import { Async, Meter, Stat, Status, StoneRing, type Tone, useQuery } from "../../ui";
@@ -43,7 +37,7 @@ function countUnhealthy(set: MapSet): number {
   return set.drives.filter((drive) => drive.state !== "online").length;
 }
 
-function HealthCard({ map, report }: { map: FaultToleranceMap; report?: AdvisorReport }) {
+function HealthCard({ map, report }: { map: FaultMap; report?: AdvisorReport }) {
   const { tone, label } = describeReport(report);
   const { nodes, sets, usableBytes, usableFreeBytes } = map;
   const drives = sets.flatMap((set) => set.drives);

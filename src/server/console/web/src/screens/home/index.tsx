@@ -2,9 +2,10 @@
 import { Database, Folder, Plus, Settings } from "lucide-preact";
 import { admin } from "../../api/client";
 import { ignoreStatus } from "../../api/error";
+import type { AccountBucket, BucketAccess, LocationAccess } from "../../api/schema";
 import { formatBytes, formatCount, plural, visible } from "../../format";
 import { href } from "../../router";
-import { type LocationAccess, may, session } from "../../session";
+import { may, session } from "../../session";
 import {
   Async,
   Badge,
@@ -18,7 +19,7 @@ import {
   Time,
   useQuery,
 } from "../../ui";
-import { type PublicAccess, PublicBadge } from "../bucket/public-badge";
+import { PublicBadge } from "../bucket/public-badge";
 import { folderHref } from "../objects/paths";
 import { CreateBucketDialog } from "./create-bucket";
 import { HealthSummary } from "./health-summary";
@@ -26,19 +27,11 @@ import "./home.css";
 
 const USAGE_REFRESH_MS = 30_000;
 
-interface BucketRow {
+interface BucketRow extends Partial<AccountBucket> {
   name: string;
   /** Set if the user's access starts below the root of the bucket. */
   prefix?: string;
-  created?: string;
-  size?: number;
-  objects?: number;
-  access: { read: boolean; write: boolean };
-  details?: {
-    versioning: boolean;
-    public?: PublicAccess;
-    quota?: { quota?: number; size?: number; objects?: number };
-  };
+  access: BucketAccess;
 }
 
 /** Adds the prefixes of buckets that the user cannot list from the root. */
@@ -89,13 +82,13 @@ const COLUMNS: Column<BucketRow>[] = [
     align: "right",
     optional: true,
     sort: (row) => row.objects ?? 0,
-    cell: (row) => (row.objects === undefined ? "–" : formatCount(row.objects)),
+    cell: (row) => (row.objects == null ? "–" : formatCount(row.objects)),
   },
   {
     header: "Size",
     align: "right",
     sort: (row) => row.size ?? 0,
-    cell: (row) => (row.size === undefined ? "–" : formatBytes(row.size)),
+    cell: (row) => (row.size == null ? "–" : formatBytes(row.size)),
   },
   {
     header: "Created",
@@ -123,8 +116,7 @@ const COLUMNS: Column<BucketRow>[] = [
 
 export function Home() {
   const account = useQuery(
-    (signal) =>
-      admin<{ Buckets: BucketRow[] }>("GET", "accountinfo", { signal }).catch(ignoreStatus(403)),
+    (signal) => admin("GET", "accountinfo", { signal }).catch(ignoreStatus(403)),
     [],
     { refreshMs: USAGE_REFRESH_MS },
   );

@@ -1,45 +1,7 @@
 /** The admin routes that several identity screens use. */
 
 import { admin } from "../../api/client";
-import type { Credentials } from "../common/secrets";
-import type { Policy } from "../policy/document";
-
-export interface UserInfo {
-  status: string;
-  /** Why an LDAP user is suspended. */
-  suspension?: string;
-  policyName?: string;
-  memberOf?: string[];
-  updatedAt: string;
-}
-
-export interface AccessKey {
-  accessKey: string;
-  parentUser: string;
-  accountStatus: string;
-  impliedPolicy: boolean;
-  policy?: string;
-  name?: string;
-  description?: string;
-  expiration?: string;
-}
-
-interface UserKeys {
-  serviceAccounts: AccessKey[];
-  stsKeys: AccessKey[];
-}
-
-export interface GroupInfo {
-  name: string;
-  status: string;
-  members: string[];
-  policy: string;
-}
-
-export interface PolicyEntities {
-  groupMappings?: { group: string; policies: string[] }[];
-  policyMappings?: { policy: string; users: string[]; groups: string[] }[];
-}
+import type { AccessKeyInfo, AddServiceAccountRequest } from "../../api/schema";
 
 /** Splits a comma-separated list of policies. */
 export const splitNames = (names = "") => names.split(",").filter(Boolean);
@@ -51,21 +13,19 @@ export function realmOf(name: string): "builtin" | "ldap" | "openid" {
 }
 
 export async function listUsers() {
-  const users = await admin<Record<string, UserInfo>>("GET", "list-users");
+  const users = await admin("GET", "list-users");
   return Object.entries(users).map(([name, info]) => ({ name, ...info }));
 }
 
 export const listUserNames = async () => (await listUsers()).map((user) => user.name);
-export const listGroups = () => admin<string[]>("GET", "groups");
-export const listPolicies = () => admin<Record<string, Policy>>("GET", "list-canned-policies");
+export const listGroups = () => admin("GET", "groups");
+export const listPolicies = () => admin("GET", "list-canned-policies");
 export const listPolicyNames = async () => Object.keys(await listPolicies());
 
 /** Returns the policy attachments of built-in and LDAP users and groups. */
-export async function listAttachments(): Promise<Required<PolicyEntities>> {
+export async function listAttachments() {
   const realms = await Promise.all(
-    ["builtin", "ldap"].map((realm) =>
-      admin<PolicyEntities>("GET", `idp/${realm}/policy-entities`),
-    ),
+    (["builtin", "ldap"] as const).map((realm) => admin("GET", `idp/${realm}/policy-entities`)),
   );
   return {
     groupMappings: realms.flatMap((realm) => realm.groupMappings ?? []),
@@ -91,8 +51,8 @@ export async function changePolicies(
 ) {
   const current =
     kind === "user"
-      ? (await admin<UserInfo>("GET", "user-info", { query: { accessKey: name } })).policyName
-      : (await admin<GroupInfo>("GET", "group", { query: { group: name } })).policy;
+      ? (await admin("GET", "user-info", { query: { accessKey: name } })).policyName
+      : (await admin("GET", "group", { query: { group: name } })).policy;
   const kept = splitNames(current).filter((policy) => !removed.includes(policy));
   return setPolicies(kind, name, [...new Set([...kept, ...added])]);
 }
@@ -108,12 +68,12 @@ export function removeMembers(group: string, members: string[]) {
 }
 
 /** Lists the access keys or sessions of all users in all realms. */
-export async function listAllKeys(listType: "svcacc-only" | "sts-only"): Promise<AccessKey[]> {
+export async function listAllKeys(listType: "svcacc-only" | "sts-only"): Promise<AccessKeyInfo[]> {
   const options = { query: { all: "true", listType } };
   const [builtin, ldap, oidc] = await Promise.all([
-    admin<Record<string, UserKeys>>("GET", "list-access-keys-bulk", options),
-    admin<Record<string, UserKeys>>("GET", "idp/ldap/list-access-keys-bulk", options),
-    admin<{ users: UserKeys[] }[]>("GET", "idp/openid/list-access-keys-bulk", options),
+    admin("GET", "list-access-keys-bulk", options),
+    admin("GET", "idp/ldap/list-access-keys-bulk", options),
+    admin("GET", "idp/openid/list-access-keys-bulk", options),
   ]);
   const users = [
     ...Object.values(builtin),
@@ -124,19 +84,10 @@ export async function listAllKeys(listType: "svcacc-only" | "sts-only"): Promise
 }
 
 /** Lists the access keys of one user, by default the signed-in one. */
-export async function listKeys(user?: string): Promise<AccessKey[]> {
-  return (
-    await admin<{ accounts: AccessKey[] }>("GET", "list-service-accounts", { query: { user } })
-  ).accounts;
+export async function listKeys(user?: string): Promise<AccessKeyInfo[]> {
+  return (await admin("GET", "list-service-accounts", { query: { user } })).accounts;
 }
 
-export async function createKey(json: {
-  targetUser?: string;
-  name: string;
-  description?: string;
-  expiration?: string;
-  policy?: Policy;
-}) {
-  return (await admin<{ credentials: Credentials }>("PUT", "add-service-account", { json }))
-    .credentials;
+export async function createKey(json: AddServiceAccountRequest) {
+  return (await admin("PUT", "add-service-account", { json })).credentials;
 }

@@ -1,6 +1,7 @@
 import { Plus, UsersRound } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
+import type { GroupInfo } from "../../api/schema";
 import { ALIAS, command, visible } from "../../format";
 import { href, navigate, route } from "../../router";
 import {
@@ -17,7 +18,6 @@ import {
 import { DetailHeading, EnabledStatus, Intro, capitalize } from "../common/layout";
 import {
   addMembers,
-  type GroupInfo,
   listAttachments,
   listGroups,
   listPolicyNames,
@@ -89,10 +89,7 @@ function GroupList() {
 }
 
 function GroupDetails({ name }: { name: string }) {
-  const query = useQuery(
-    () => admin<GroupInfo>("GET", "group", { query: { group: name } }),
-    [name],
-  );
+  const query = useQuery(() => admin("GET", "group", { query: { group: name } }), [name]);
   return (
     <Async query={query}>
       {(group) => (

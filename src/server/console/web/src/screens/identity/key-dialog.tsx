@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
+import type { AccessKeyInfo } from "../../api/schema";
 import { ALIAS, command } from "../../format";
 import { Checkbox, FormDialog, TextField, openDialog } from "../../ui";
 import { option, withInput } from "../common/commands";
@@ -7,12 +8,12 @@ import { SuggestField, useFields } from "../common/fields";
 import { SecretDialog } from "../common/secrets";
 import { parsePolicy, reformatPolicy } from "../policy/document";
 import { PolicyEditor } from "../policy/editor";
-import { type AccessKey, createKey, listUserNames } from "./api";
+import { createKey, listUserNames } from "./api";
 import { ExpiryField, expirationOf } from "./expiry";
 
 interface Props {
   /** The key to edit. Without it, the dialog creates one. */
-  existing?: AccessKey;
+  existing?: AccessKeyInfo;
   /** The owner of a new key; by default the signed-in user. */
   owner?: string;
   canSelectOwner?: boolean;
@@ -62,7 +63,7 @@ export function KeyDialog({ existing, canSelectOwner, ...props }: Props) {
   const target = existing
     ? ["edit", ALIAS, existing.accessKey]
     : ["create", ALIAS, owner].filter(Boolean);
-  const policyInput = isRestricted ? policyText : existing?.policy && "{}";
+  const policyInput = isRestricted ? policyText : existing?.policy ? "{}" : undefined;
   const line = command(
     "admin",
     "accesskey",

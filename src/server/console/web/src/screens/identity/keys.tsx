@@ -1,5 +1,6 @@
 import { KeyRound, Plus } from "lucide-preact";
 import { admin } from "../../api/client";
+import type { AccessKeyInfo } from "../../api/schema";
 import { ALIAS, command, visible } from "../../format";
 import {
   Async,
@@ -15,7 +16,7 @@ import {
   useQuery,
 } from "../../ui";
 import { EnabledStatus, Intro } from "../common/layout";
-import { type AccessKey, listAllKeys, listKeys } from "./api";
+import { listAllKeys, listKeys } from "./api";
 import { KeyDialog } from "./key-dialog";
 
 export function AllKeys() {
@@ -59,10 +60,10 @@ export function UserKeys({ user }: { user?: string }) {
 }
 
 /** Returns when a key expires, in milliseconds. Listings use the Unix epoch for never. */
-const expiryMs = (key: AccessKey) => Date.parse(key.expiration ?? "") || Infinity;
+const expiryMs = (key: AccessKeyInfo) => Date.parse(key.expiration ?? "") || Infinity;
 
-function KeyTable({ keys, showOwner }: { keys: AccessKey[]; showOwner?: boolean }) {
-  const ownerOf = (key: AccessKey) => visible(key.parentUser);
+function KeyTable({ keys, showOwner }: { keys: AccessKeyInfo[]; showOwner?: boolean }) {
+  const ownerOf = (key: AccessKeyInfo) => visible(key.parentUser);
   return (
     <Table
       label="Access keys"
@@ -109,7 +110,7 @@ function KeyTable({ keys, showOwner }: { keys: AccessKey[]; showOwner?: boolean 
   );
 }
 
-function KeyMenu({ entry }: { entry: AccessKey }) {
+function KeyMenu({ entry }: { entry: AccessKeyInfo }) {
   const query = { accessKey: entry.accessKey };
   const isEnabled = entry.accountStatus === "on";
   const newStatus = isEnabled ? "disabled" : "enabled";

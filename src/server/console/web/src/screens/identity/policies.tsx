@@ -31,7 +31,7 @@ export function Policies() {
   );
 }
 
-function summarizeActions(policy: Policy): string {
+function summarizeActions(policy: Partial<Policy>): string {
   const actions = asList(policy.Statement).flatMap(({ Effect, Action }) =>
     asList(Action).map((action) => (Effect === "Deny" ? `Deny ${action}` : action)),
   );

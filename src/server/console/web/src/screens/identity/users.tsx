@@ -1,6 +1,7 @@
 import { Plus, Users as UsersIcon } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
+import type { UserInfo } from "../../api/schema";
 import { ALIAS, command, visible } from "../../format";
 import { href, navigate, route } from "../../router";
 import { session } from "../../session";
@@ -24,7 +25,6 @@ import { useFields } from "../common/fields";
 import { DetailHeading, EnabledStatus, Intro } from "../common/layout";
 import { SECRET_LENGTH_MIN, SecretDialog, generateSecret } from "../common/secrets";
 import {
-  type UserInfo,
   addMembers,
   listGroups,
   listPolicyNames,
@@ -112,10 +112,7 @@ function UserList() {
 }
 
 function UserDetails({ name }: { name: string }) {
-  const query = useQuery(
-    () => admin<UserInfo>("GET", "user-info", { query: { accessKey: name } }),
-    [name],
-  );
+  const query = useQuery(() => admin("GET", "user-info", { query: { accessKey: name } }), [name]);
   return (
     <Async query={query}>
       {(user) => (

@@ -1,6 +1,7 @@
 import { File, Folder, FolderUp, Link } from "lucide-preact";
 import { admin } from "../../api/client";
 import { folderOf } from "../../api/objects";
+import type { LinkInfo } from "../../api/schema";
 import { ALIAS, command, visible } from "../../format";
 import { href, route } from "../../router";
 import { may } from "../../session";
@@ -18,7 +19,6 @@ import {
   useQuery,
 } from "../../ui";
 import { folderHref } from "../objects/paths";
-import type { ShareLink } from "./api";
 
 const KINDS = {
   object: { icon: File, label: "Download" },
@@ -26,11 +26,11 @@ const KINDS = {
   upload: { icon: FolderUp, label: "Upload" },
 };
 
-function linkPath({ bucket, key }: ShareLink): string {
+function linkPath({ bucket, key }: LinkInfo): string {
   return visible(`${bucket}/${key}`);
 }
 
-function renderTarget(link: ShareLink) {
+function renderTarget(link: LinkInfo) {
   const { kind, bucket, key, versionId } = link;
   const Icon = KINDS[kind].icon;
   const url = folderHref(
@@ -45,7 +45,7 @@ function renderTarget(link: ShareLink) {
   );
 }
 
-function confirmRevoke(link: ShareLink): void {
+function confirmRevoke(link: LinkInfo): void {
   confirmAction({
     title: "Revoke link",
     message: `This link to ${linkPath(link)} will stop working at once.`,
@@ -56,7 +56,7 @@ function confirmRevoke(link: ShareLink): void {
   });
 }
 
-const COLUMNS: Column<ShareLink>[] = [
+const COLUMNS: Column<LinkInfo>[] = [
   { header: "Shared item", sort: linkPath, cell: renderTarget },
   {
     header: "Access",
@@ -82,7 +82,7 @@ const COLUMNS: Column<ShareLink>[] = [
 export function Links() {
   const all = route.value.path[1] === "all";
   const query = useQuery(
-    (signal) => admin<{ links: ShareLink[] }>("GET", "share-links", { query: { all }, signal }),
+    (signal) => admin("GET", "share-links", { query: { all }, signal }),
     [all],
   );
   const tabs = [

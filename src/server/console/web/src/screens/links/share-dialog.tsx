@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import type { ObjectRef } from "../../api/objects";
+import type { LinkKind } from "../../api/schema";
 import { command, formatDate, formatDuration } from "../../format";
 import { may, type Scope, session } from "../../session";
 import {
@@ -13,7 +14,7 @@ import {
   useCloseDialog,
 } from "../../ui";
 import { cliPath, displayName } from "../objects/paths";
-import { consoleUrl, createLink, type LinkKind } from "./api";
+import { consoleUrl, createLink } from "./api";
 
 const DAY_SECS = 86_400;
 const LIFETIMES_SECS = [3600, ...[1, 7, 30, 90, 365].map((days) => days * DAY_SECS)];

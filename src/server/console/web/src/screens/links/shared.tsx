@@ -5,6 +5,7 @@ import { gatewayUrl, requestJson } from "../../api/client";
 import { hasStatus } from "../../api/error";
 import { type Entry, listObjects } from "../../api/listing";
 import { downloadUrl, type FolderRef } from "../../api/objects";
+import type { SharedResource } from "../../api/schema";
 import { formatDate, visible } from "../../format";
 import { route } from "../../router";
 import { DropTarget, pickAndUpload } from "../../transfers/drop-target";
@@ -27,7 +28,6 @@ import { EntryList } from "../objects/entry-list";
 import { Breadcrumbs } from "../objects/path-bar";
 import { displayName, folderHref } from "../objects/paths";
 import { useListing } from "../objects/use-listing";
-import type { SharedResource } from "./api";
 import "./shared.css";
 
 /** A token starts with the link's ID, which is not secret. */
@@ -76,8 +76,9 @@ export function SharedPage({ token }: { token: string }) {
 }
 
 function SharedObject({ link, resource }: ViewProps) {
+  const versionId = resource.versionId ?? undefined;
   const download = (
-    <Button variant="primary" href={downloadUrl({ ...resource, link })} download>
+    <Button variant="primary" href={downloadUrl({ ...resource, versionId, link })} download>
       Download
     </Button>
   );

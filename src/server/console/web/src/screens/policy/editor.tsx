@@ -31,12 +31,6 @@ import "./policy.css";
 
 const VALIDATION_DELAY_MS = 300;
 
-interface Validation {
-  valid: boolean;
-  error?: string;
-  public: boolean;
-}
-
 interface EditorProps {
   value: string;
   onChange: (text: string) => void;
@@ -44,7 +38,7 @@ interface EditorProps {
   bucket?: string;
 }
 
-export const listActions = () => admin<string[]>("GET", "access/actions");
+export const listActions = () => admin("GET", "access/actions");
 
 /** Edits a policy as a form or as JSON. The text is the only state, so both views agree. */
 export function PolicyEditor(props: EditorProps) {
@@ -74,7 +68,7 @@ export function ValidationResult({ text, bucket }: { text: string; bucket?: stri
     return () => clearTimeout(timer);
   }, [text]);
   const { data, error } = useQuery(
-    (signal) => admin<Validation>("POST", "validate-policy", { query: { bucket }, body, signal }),
+    (signal) => admin("POST", "validate-policy", { query: { bucket }, body, signal }),
     [body, bucket],
   );
   if (!data) return <Status tone="neutral">{error ? "Could not validate" : "Validating"}</Status>;

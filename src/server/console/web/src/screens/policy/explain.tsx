@@ -1,6 +1,7 @@
 import { ShieldQuestion } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
+import type { ExplainRequest, StatementResult } from "../../api/schema";
 import { ALIAS, command, visible } from "../../format";
 import {
   Async,
@@ -19,15 +20,12 @@ import {
 import { option } from "../common/commands";
 import { BucketField, SuggestField, useFields } from "../common/fields";
 import { listUserNames } from "../identity/api";
-import { type Statement, formatPolicy } from "./document";
+import { formatPolicy } from "./document";
 import { listActions } from "./editor";
 import "./policy.css";
 
 /** Unsaved policies to evaluate in place of the stored ones. */
-export interface Drafts {
-  draftPolicies?: Record<string, string>;
-  draftBucketPolicy?: string;
-}
+export type Drafts = Pick<ExplainRequest, "draftPolicies" | "draftBucketPolicy">;
 
 const SOURCES = {
   identity: "Policy",
@@ -43,26 +41,6 @@ const OUTCOMES = {
   resource: "Resource does not match",
   condition: "Condition not met",
 };
-
-interface StatementResult {
-  source: keyof typeof SOURCES;
-  outcome: keyof typeof OUTCOMES;
-  policy: string;
-  draft: boolean;
-  effect: "Allow" | "Deny";
-  decisive: boolean;
-  /** This and the following fields are absent if the caller may not read the policy. */
-  index?: number;
-  sid?: string;
-  statement?: Statement;
-  failedConditions?: { operator: string; key: string; expected: string[]; actual: string[] }[];
-}
-
-interface Explanation {
-  allowed: boolean;
-  summary: string;
-  statements: StatementResult[];
-}
 
 interface Props {
   /** Initial field values. With an `action`, the request is evaluated immediately. */
@@ -142,7 +120,7 @@ export function Explainer({ initial, drafts }: Props) {
 
 function Verdict({ request }: { request: object }) {
   const query = useQuery(
-    (signal) => admin<Explanation>("POST", "access/explain", { json: request, signal }),
+    (signal) => admin("POST", "access/explain", { json: request, signal }),
     [request],
   );
   return (

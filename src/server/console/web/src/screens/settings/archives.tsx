@@ -1,6 +1,6 @@
 import { Download, Upload } from "lucide-preact";
 import { useState } from "preact/hooks";
-import { admin, adminFetch } from "../../api/client";
+import { type AdminPath, admin, adminFetch } from "../../api/client";
 import { ALIAS, command, visible } from "../../format";
 import {
   Button,
@@ -27,19 +27,9 @@ interface Archive {
   upload: (body: File) => Promise<string[]>;
 }
 
-interface IamReport {
-  skipped: Record<string, unknown[]>;
-  failed: Record<string, { name: string; message: string }[]>;
-}
-
-interface BucketReport {
-  /** For each bucket, its own `error` and a result for each setting. */
-  buckets: Record<string, Record<string, string | { error?: string }>>;
-}
-
 const MERGE_WARNING = "Entries with the same name are replaced. Nothing is deleted.";
 
-async function download(path: string, name: string, headers?: Record<string, string>) {
+async function download(path: AdminPath<"GET">, name: string, headers?: Record<string, string>) {
   saveFile(name, await (await adminFetch("GET", path, { headers })).blob());
 }
 
@@ -64,7 +54,7 @@ const ARCHIVES: Archive[] = [
         </PasswordDialog>,
       ),
     async upload(body) {
-      const { failed, skipped } = await admin<IamReport>("PUT", "import-iam-v2", { body });
+      const { failed, skipped } = await admin("PUT", "import-iam-v2", { body });
       return [
         ...Object.values(failed)
           .flat()
@@ -83,10 +73,10 @@ const ARCHIVES: Archive[] = [
     importCommand: command("admin", "cluster", "bucket", "import", ALIAS, "buckets.zip"),
     startExport: () => runAction(() => download("export-bucket-metadata", "buckets.zip")),
     async upload(body) {
-      const { buckets } = await admin<BucketReport>("PUT", "import-bucket-metadata", { body });
+      const { buckets } = await admin("PUT", "import-bucket-metadata", { body });
       return Object.entries(buckets).flatMap(([bucket, results]) =>
         Object.entries(results).flatMap(([setting, result]) => {
-          const error = typeof result === "string" ? result : result.error;
+          const error = typeof result === "string" ? result : result?.error;
           return error ? [`${bucket} ${setting}: ${error}`] : [];
         }),
       );

@@ -1,21 +1,8 @@
 /** Reads and writes runtime settings in the text format of `admin config`. */
 
 import { admin, adminText } from "../../api/client";
+import type { ConfigHelp } from "../../api/schema";
 import { ALIAS, command } from "../../format";
-
-export interface KeyHelp {
-  key: string;
-  /** Such as `duration` or `secret`, or choices separated by `|`. */
-  type: string;
-  /** False for the address of an external service. */
-  optional: boolean;
-  description: string;
-}
-
-export interface Help {
-  multipleTargets: boolean;
-  keysHelp: KeyHelp[];
-}
 
 export type Values = Record<string, string>;
 
@@ -29,8 +16,7 @@ export interface Section {
 }
 
 /** Describes the keys of a subsystem, or lists the subsystems. */
-export const fetchHelp = (subSys?: string) =>
-  admin<Help>("GET", "help-config-kv", { query: { subSys } });
+export const fetchHelp = (subSys?: string) => admin("GET", "help-config-kv", { query: { subSys } });
 
 /** Parses one section per line. Comments before a section name its overriding variables. */
 function parseSections(text: string): Section[] {
@@ -80,7 +66,7 @@ export async function saveSection(name: string, changes: Values) {
 }
 
 /** Returns the command that equals `saveSection`, with a placeholder for each secret. */
-export function saveCommand(name: string, changes: Values, help: Help): string {
+export function saveCommand(name: string, changes: Values, help: ConfigHelp): string {
   const changed = help.keysHelp.filter(({ key }) => key in changes);
   const pairs = changed.map(
     ({ key, type }) => `${key}=${type === "secret" ? "SECRET" : changes[key]}`,

@@ -1,6 +1,7 @@
+import type { ConfigHelp } from "../../api/schema";
 import { Select, TextField } from "../../ui";
 import { capitalize } from "../common/layout";
-import { type Help, type Section, type Values, isOff } from "./config";
+import { type Section, type Values, isOff } from "./config";
 import "./settings.css";
 
 const SWITCH_OPTIONS = [
@@ -23,7 +24,7 @@ function choicesOf(type: string, value: string) {
 }
 
 interface Props {
-  help: Help;
+  help: ConfigHelp;
   section?: Section;
   changes: Values;
   onChange: (changes: Values) => void;

@@ -1,9 +1,9 @@
 import { useState } from "preact/hooks";
+import type { ConfigHelp } from "../../api/schema";
 import { loadSession } from "../../session";
 import { Async, Form, useQuery } from "../../ui";
 import { Intro, Panel, capitalize } from "../common/layout";
 import {
-  type Help,
   type Section,
   type Values,
   fetchHelp,
@@ -59,7 +59,7 @@ export function General() {
   );
 }
 
-function SectionForm({ help, section }: { help: Help; section: Section }) {
+function SectionForm({ help, section }: { help: ConfigHelp; section: Section }) {
   const [changes, setChanges] = useState<Values>({});
   const save = async () => {
     await saveSection(section.name, changes);

@@ -1,22 +1,13 @@
 import { History as HistoryIcon } from "lucide-preact";
 import { admin } from "../../api/client";
+import type { ConfigHistoryEntry } from "../../api/schema";
 import { ALIAS, command, formatDate } from "../../format";
 import { Async, Button, Card, CodeBlock, Empty, confirmAction, useQuery } from "../../ui";
 import { Intro } from "../common/layout";
 
-interface Revision {
-  restoreId: string;
-  createTime: string;
-  /** The settings that differ from their defaults, with secrets redacted. */
-  data: string;
-}
-
 export function History() {
   const query = useQuery(
-    async () =>
-      (
-        await admin<Revision[]>("GET", "list-config-history-kv", { query: { count: -1 } })
-      ).reverse(),
+    async () => (await admin("GET", "list-config-history-kv", { query: { count: -1 } })).reverse(),
     [],
   );
   return (
@@ -37,7 +28,7 @@ export function History() {
   );
 }
 
-function RevisionCard({ restoreId, createTime, data }: Revision) {
+function RevisionCard({ restoreId, createTime, data }: ConfigHistoryEntry) {
   const restore = () =>
     confirmAction({
       title: `Restore revision ${restoreId}?`,

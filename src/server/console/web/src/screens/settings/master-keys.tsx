@@ -23,14 +23,8 @@ import {
 import { Intro } from "../common/layout";
 import { kms, listMasterKeys } from "./kms";
 
-interface KmsStatus {
-  name: string;
-  "default-key-id": string;
-  endpoints: Record<string, string>;
-}
-
 export function MasterKeys() {
-  const status = useQuery(() => kms<KmsStatus>("GET", "status"), []);
+  const status = useQuery(() => kms("GET", "status"), []);
   return (
     <>
       <Intro text="Master keys protect the keys that encrypt objects.">
@@ -88,7 +82,7 @@ export function MasterKeys() {
 
 function KeyMenu({ name }: { name: string }) {
   const test = async () => {
-    const result = await kms<Record<string, string>>("GET", "key/status", name);
+    const result = await kms("GET", "key/status", name);
     const error = result["encryption-error"] ?? result["decryption-error"];
     if (error) throw new Error(error);
   };

@@ -34,15 +34,8 @@ const STEPS = [
   },
 ];
 
-/** The totals are absent until usage has been counted. */
-interface Totals {
-  buckets: { count: number };
-  versions?: { count: number };
-  usage?: { size: number };
-}
-
 export function Migration() {
-  const query = useQuery(() => admin<Totals>("GET", "info"), [], { refreshMs: REFRESH_MS });
+  const query = useQuery(() => admin("GET", "info"), [], { refreshMs: REFRESH_MS });
   return (
     <>
       {STEPS.map(({ title, description, commands }) => (

@@ -1,7 +1,8 @@
 import { Bell, List, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
-import { type TargetStatus, fetchEventStatus } from "../../api/events";
+import { fetchEventStatus } from "../../api/events";
+import type { TargetStatus } from "../../api/schema";
 import { ALIAS, command, formatCount, formatDuration, plural } from "../../format";
 import { may } from "../../session";
 import {

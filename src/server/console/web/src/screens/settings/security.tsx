@@ -9,11 +9,7 @@ import { Panel, capitalize } from "../common/layout";
 import { PasswordDialog } from "../common/secrets";
 
 export function Security() {
-  const ca = useQuery(
-    () => admin<{ generation: number; phase: string }>("GET", "node-ca/status"),
-    [],
-    { refreshMs: 3000 },
-  );
+  const ca = useQuery(() => admin("GET", "node-ca/status"), [], { refreshMs: 3000 });
   return (
     <>
       <Panel

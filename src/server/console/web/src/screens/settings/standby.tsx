@@ -1,4 +1,5 @@
 import { admin } from "../../api/client";
+import type { PeerSite } from "../../api/schema";
 import { ALIAS, command, formatDate, formatDuration, plural } from "../../format";
 import { may } from "../../session";
 import { Async, Button, CodeBlock, Facts, Notice, confirmAction, useQuery } from "../../ui";
@@ -6,23 +7,8 @@ import { Panel } from "../common/layout";
 
 const REFRESH_MS = 5000;
 
-interface PeerSite {
-  url: string;
-  completeMs: number | null;
-  exceptions: string[];
-  queued: number;
-  scanningBuckets: number;
-  error: string;
-}
-
-interface SiteStatus {
-  nowMs: number;
-  standby: PeerSite | null;
-  primary: PeerSite | null;
-}
-
 export function Standby() {
-  const query = useQuery(() => admin<SiteStatus>("GET", "standby/status"), [], {
+  const query = useQuery(() => admin("GET", "standby/status"), [], {
     refreshMs: REFRESH_MS,
   });
   return (

@@ -2,6 +2,7 @@ import { Plus } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
+import type { ConfigHelp } from "../../api/schema";
 import { ALIAS, command } from "../../format";
 import {
   Async,
@@ -15,7 +16,6 @@ import {
 } from "../../ui";
 import { EnabledStatus, capitalize } from "../common/layout";
 import {
-  type Help,
   type Section,
   type Values,
   fetchSubsystem,
@@ -30,10 +30,11 @@ interface TargetKind {
   noun: string;
 }
 
-type TargetProps = TargetKind & { help: Help };
+type TargetProps = TargetKind & { help: ConfigHelp };
 
 /** Returns the key that holds the address. A section without one is not configured. */
-const addressKeyOf = (help: Help) => help.keysHelp.find(({ optional }) => !optional)?.key ?? "";
+const addressKeyOf = (help: ConfigHelp) =>
+  help.keysHelp.find(({ optional }) => !optional)?.key ?? "";
 
 /** Lists and edits external services, such as webhooks. `children` appear once there is one. */
 export function Targets({ children, ...kind }: TargetKind & { children?: ComponentChildren }) {

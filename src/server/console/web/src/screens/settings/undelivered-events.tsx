@@ -1,7 +1,7 @@
 import { Bell } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
-import type { TargetStatus } from "../../api/events";
+import type { EventList, TargetStatus } from "../../api/schema";
 import { ALIAS, command, formatDate, visible } from "../../format";
 import {
   Async,
@@ -21,11 +21,6 @@ import { option } from "../common/commands";
 /** A search by bucket reads the whole backlog, so it waits until typing has paused. */
 const TYPING_DELAY_MS = 500;
 
-interface EventList {
-  events: { time: string; name: string; bucket: string; key: string; isDeadLetter: boolean }[];
-  isTruncated: boolean;
-}
-
 /** Lists the backlog and the dead letters of a target, and retries or discards a selection. */
 export function UndeliveredEvents({ target: { arn, deadLetters } }: { target: TargetStatus }) {
   const [bucket, setBucket] = useState("");
@@ -35,7 +30,7 @@ export function UndeliveredEvents({ target: { arn, deadLetters } }: { target: Ta
     async (signal) => {
       if (bucket) await new Promise((resolve) => setTimeout(resolve, TYPING_DELAY_MS));
       signal.throwIfAborted();
-      return admin<EventList>("GET", "events/list", { query, signal });
+      return admin("GET", "events/list", { query, signal });
     },
     [bucket, onlyDead],
   );
