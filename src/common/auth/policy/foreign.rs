@@ -177,7 +177,7 @@ mod tests {
             let excepted = json!({"NotPrincipal": account});
             assert_eq!(effects("Allow", &named), Ok([None, None]));
             assert_eq!(effects("Deny", &named), Ok([DENY, None]));
-            assert_eq!(effects("Allow", &excepted), Ok([None, ALLOW]));
+            assert!(effects("Allow", &excepted).is_err());
             assert_eq!(effects("Deny", &excepted), Ok([DENY, DENY]));
         }
     }

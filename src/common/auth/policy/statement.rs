@@ -155,6 +155,11 @@ impl Statement {
                 |action: &Action| action.is_privileged() && wildcards::names(&actions, *action);
             statement.actions = statement.actions.iter().filter(can_grant).collect();
             statement.named_actions = statement.actions.iter().filter(is_named).collect();
+            // Only a stored policy can have an Allow with `NotPrincipal`. It matches no caller.
+            if statement.principals.negated {
+                statement.principals.negated = false;
+                statement.principals.items = vec![Principal::Nonexistent];
+            }
         }
         Ok((statement, actions))
     }

@@ -91,14 +91,14 @@ fn deny_overrides_allow() {
 #[test]
 fn not_elements_match_everything_else() {
     let policy = bucket_policy(
-        r#"{"Effect": "Allow", "NotPrincipal": {"AWS": "arn:aws:iam::1:user/eve"}, "NotAction": "s3:PutObject",
+        r#"{"Effect": "Deny", "NotPrincipal": {"AWS": "arn:aws:iam::1:user/eve"}, "NotAction": "s3:PutObject",
             "Resource": "arn:aws:s3:::abc/*"}"#,
     );
     let policy = policy.unwrap();
     let context = ConditionValues::default();
     assert_eq!(
         anonymous_effect(&policy, Action::GetObject, "a", &context),
-        Some(Effect::Allow)
+        Some(Effect::Deny)
     );
     assert_eq!(
         anonymous_effect(&policy, Action::PutObject, "a", &context),
@@ -111,8 +111,23 @@ fn not_elements_match_everything_else() {
     };
     assert_eq!(
         (effect_for("eve"), effect_for("adam")),
-        (None, Some(Effect::Allow))
+        (None, Some(Effect::Deny))
     );
+}
+
+#[test]
+fn stored_allow_with_not_principal_parses_and_grants_nothing() {
+    let policy = bucket_policy(
+        r#"{"Effect": "Allow", "NotPrincipal": {"AWS": "arn:aws:iam::1:user/eve"}, "Action": "s3:*",
+            "Resource": "arn:aws:s3:::abc/*"}"#,
+    );
+    let policy = policy.unwrap();
+    assert!(!policy.is_public());
+    let context = ConditionValues::default();
+    for user in [None, Some("eve"), Some("adam")] {
+        let request = AccessRequest::new(user, Action::GetObject, &object("a"), &context);
+        assert_eq!(evaluate_all([&policy], &request), None, "{user:?}");
+    }
 }
 
 #[test]

@@ -33,6 +33,12 @@ pub(super) fn check_enforceable(text: &str, kind: PolicyKind) -> Result<(), Malf
 }
 
 fn check_statement(statement: &Statement, kind: PolicyKind) -> Result<(), String> {
+    if statement.effect == "Allow" && statement.not_principal.is_some() {
+        return Err(
+            "NotPrincipal can be used only with Deny. Name the allowed users in Principal."
+                .to_owned(),
+        );
+    }
     let mut resources = list(&statement.resource)
         .iter()
         .chain(list(&statement.not_resource));

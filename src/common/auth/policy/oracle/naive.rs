@@ -118,7 +118,10 @@ fn evaluate(policy: &Value, kind: PolicyKind, needs_name: bool, request: &TestRe
         if applies && statement["Effect"] == "Deny" {
             return Decision::Deny;
         }
-        if applies && grants(statement, kind, needs_name, request) {
+        if applies
+            && statement.get("NotPrincipal").is_none()
+            && grants(statement, kind, needs_name, request)
+        {
             decision = Decision::Allow;
         }
     }
