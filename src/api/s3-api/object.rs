@@ -19,9 +19,9 @@ use http::header::{
 };
 use iam::RequestObjects;
 use s3_types::{
-    BucketTarget, ChecksumAlgorithm, ChecksumType, DeleteObject, DeleteOutcome, Deleted, ErrorCode,
-    EtagMatch, EventName, NewObject, ObjectChecksum, ObjectToDelete, PutObject, ReadObject,
-    ResponseOverrides, S3Error, WriteConditions,
+    BucketTarget, ChecksumAlgorithm, DeleteObject, DeleteOutcome, Deleted, ErrorCode, EtagMatch,
+    EventName, NewObject, ObjectChecksum, ObjectToDelete, PutObject, ReadObject, ResponseOverrides,
+    S3Error, WriteConditions,
 };
 use store::{
     DeleteParams, EtagPattern, Extent, ObjectMetadata, Preconditions, PutParams, StoredVersion,
@@ -248,8 +248,8 @@ struct ReadPlan {
     versioned: bool,
     /// The object's encryption, if any.
     sse_mode: Option<SseMode>,
-    /// The checksums to report, each with the object's checksum type.
-    checksums: Vec<(ObjectChecksum, ChecksumType)>,
+    /// The checksums of the returned data.
+    checksums: Vec<ObjectChecksum>,
     /// The value of `x-amz-expiration`.
     expiration: Option<String>,
     /// The value of `x-amz-replication-status`.
@@ -498,7 +498,7 @@ fn response_checksums(
     part: Option<u32>,
     is_full_object: bool,
     sse_mode: Option<&SseMode>,
-) -> Result<Vec<(ObjectChecksum, ChecksumType)>, S3Error> {
+) -> Result<Vec<ObjectChecksum>, S3Error> {
     let object_sums = metadata.checksums.iter();
     let part = part.filter(|_| object_sums.clone().any(|sum| sum.composite.is_some()));
     let mut extents = (1..).zip(&metadata.extents);
@@ -506,12 +506,12 @@ fn response_checksums(
     let mut part_sum = extent.and_then(|(_, extent)| extent.checksum.clone());
     sse::decrypt_checksums(sse_mode, &mut part_sum)?;
     if let Some(sum) = part_sum.as_ref().and_then(from_stored_checksum) {
-        return Ok(vec![(sum, ChecksumType::Composite)]);
+        return Ok(vec![sum]);
     }
     let reported = object_sums
         .filter(|_| is_full_object)
         .filter_map(from_stored_checksum);
-    Ok(reported.map(|sum| (sum, sum.kind)).collect())
+    Ok(reported.collect())
 }
 
 /// Adds the object's metadata to a GET or HEAD response.
@@ -570,10 +570,15 @@ fn add_object_headers(
             &format!("bytes {first}-{last}/{}", header.size),
         );
     }
-    for (sum, kind) in &plan.checksums {
-        response = response
-            .with_header_str(sum.checksum.algorithm().header(), &sum.to_text())
-            .with_header_str("x-amz-checksum-type", kind.as_str());
+    for sum in &plan.checksums {
+        response = response.with_header_str(sum.checksum.algorithm().header(), &sum.to_text());
+    }
+    // The type describes the object, so it also accompanies a part that has no checksum.
+    if op.with_checksum
+        && (op.part_number.is_some() || !plan.checksums.is_empty())
+        && let Some(sum) = metadata.checksums.iter().find_map(from_stored_checksum)
+    {
+        response = response.with_header_str("x-amz-checksum-type", sum.kind.as_str());
     }
     apply_response_overrides(response, &op.overrides)
 }
