@@ -321,7 +321,7 @@ impl S3Handler {
         let Some(action) = required_action(&request.op) else {
             return match authenticated.identity {
                 Identity::Anonymous => Err(ErrorCode::AccessDenied.into()),
-                _ => Err(S3Error::not_implemented(request.op.name())),
+                _ => Err(not_implemented(&request.op)),
             };
         };
         self.refresh_if_bucket_unknown(&request.op, &mut authenticated)
@@ -419,6 +419,18 @@ impl S3Handler {
         }
         authenticated.state = self.cluster_state.view();
         Ok(())
+    }
+}
+
+/// Returns the error for an unimplemented operation, with an alternative if there is one.
+fn not_implemented(op: &Op) -> S3Error {
+    match op.name() {
+        "PutBucketLogging" => S3Error::new(
+            ErrorCode::NotImplemented,
+            "PutBucketLogging is not implemented. Use the audit log, which records the requests \
+             to all buckets.",
+        ),
+        name => S3Error::not_implemented(name),
     }
 }
 
