@@ -139,6 +139,16 @@ impl S3Handler {
     }
 }
 
+/// A bucket deletion needs confirmation from every leaseholder, and gossip never declares one dead
+/// after a shorter silence than this. A node with fresher state therefore knows of every deletion
+/// that has started.
+pub(crate) const STALE_AFTER: Duration = Duration::from_secs(1);
+
+/// Returns whether the next cluster state view might have missed an entire bucket deletion.
+pub(crate) fn is_stale(cluster_state: &ClusterState) -> bool {
+    cluster_state.staleness() >= STALE_AFTER
+}
+
 /// Verifies an upload ID and loads the upload.
 pub(crate) async fn find_upload(
     handler: &S3Handler,

@@ -20,10 +20,10 @@ use s3_types::{ErrorCode, Extension, Op, S3Error};
 use tracing::Instrument;
 
 use self::keep_alive::with_keep_alive;
-use self::stale::{StaleBucketCheck, is_stale};
+use self::stale::StaleBucketCheck;
 use crate::archive::{snowball, zip};
 use crate::bucket::settings;
-use crate::handler::S3Handler;
+use crate::handler::{self, S3Handler};
 use crate::object::{self, attributes, force_delete, foreign, form, lock, tagging};
 use crate::request::body::BodyState;
 use crate::request::early_document::EarlyDocument;
@@ -128,7 +128,7 @@ impl S3Handler {
             _ => self.endpoint(),
         };
         let authenticate = |now| self.iam.authenticate(&view, &self.domains, endpoint, now);
-        let mut is_stale = is_stale(&self.cluster_state);
+        let mut is_stale = handler::is_stale(&self.cluster_state);
         let mut authenticated = authenticate(now).await?;
         let admission = &body_state.admission;
         let bucket = request
@@ -167,7 +167,7 @@ impl S3Handler {
             && admission.acquire_request_slot().await?
         {
             now = self.cluster_state.now();
-            is_stale = stale::is_stale(&self.cluster_state);
+            is_stale = handler::is_stale(&self.cluster_state);
             authenticated = authenticate(now).await?;
         }
         let http = HttpRequest {

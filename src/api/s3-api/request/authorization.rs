@@ -9,7 +9,7 @@ use store::StoredVersion;
 use types::{BucketId, BucketName, ForeignOrigin, ObjectKey, ObjectLock, Timestamp, VersionId};
 
 use crate::error::map_store_error;
-use crate::handler::{S3Handler, find_upload};
+use crate::handler::{S3Handler, find_upload, is_stale};
 use crate::metadata::{KEY_ID_HEADER, SSE_HEADER, envelope_kind};
 use crate::request::S3Request;
 
@@ -172,7 +172,36 @@ async fn authorize_object_op(
     {
         grant = authorize_version(handler, &ctx, state, action, version).await;
     }
+    let is_denied = matches!(&grant, Err(error) if error.code == ErrorCode::AccessDenied);
+    if is_denied
+        && action == Action::GetObject
+        && Box::pin(is_visibly_missing(handler, ctx, state, version)).await
+    {
+        return Err(ErrorCode::NoSuchKey.into());
+    }
     grant
+}
+
+/// Returns whether a key is missing and the caller could see that in a listing. S3 then returns 404
+/// even without `s3:GetObject` (S3 API Reference, `HeadObject`), unless that is explicitly denied.
+async fn is_visibly_missing(
+    handler: &S3Handler,
+    ctx: &RequestContext,
+    state: &State,
+    target: VersionTarget<'_>,
+) -> bool {
+    let VersionTarget { bucket, key, .. } = target;
+    let Some(stored) = state.buckets.get(bucket.as_str()) else {
+        return false;
+    };
+    let may_be_replaced = stored.deleting || is_stale(&handler.cluster_state);
+    let object = Resource::Object(bucket.clone(), key.clone());
+    !may_be_replaced
+        && check_may_list_key(ctx, state, bucket, key).is_ok()
+        && ctx
+            .check_not_denied(state, Action::GetObject, &object)
+            .is_ok()
+        && matches!(look_up(handler, stored.id(), key, None).await, Ok(None))
 }
 
 /// Returns the actions that an operation on an object requires besides its own.
@@ -524,20 +553,29 @@ pub(crate) fn mask_not_found(
     let Some((bucket, key)) = object.filter(|_| is_not_found) else {
         return error;
     };
+    check_may_list_key(ctx, state, &bucket, &key)
+        .err()
+        .unwrap_or(error)
+}
+
+/// Checks that the caller may send a listing that would show `key`.
+fn check_may_list_key(
+    ctx: &RequestContext,
+    state: &State,
+    bucket: &BucketName,
+    key: &ObjectKey,
+) -> Result<(), S3Error> {
     let resource = Resource::Bucket(bucket.clone());
     let Err(denied) = ctx.authorize(state, Action::ListBucket, resource.clone()) else {
-        return error;
+        return Ok(());
     };
     let key = key.as_str();
     let folder = key.trim_end_matches(|character| character != '/');
     let can_list = ctx.policy_set(state, &resource).is_ok_and(|policy_set| {
         let mut prefixes = [key, folder].into_iter();
-        prefixes.any(|prefix| {
-            ctx.authorize_listing(&policy_set, &bucket, prefix)
-                .is_some()
-        })
+        prefixes.any(|prefix| ctx.authorize_listing(&policy_set, bucket, prefix).is_some())
     });
-    if can_list { error } else { denied }
+    if can_list { Ok(()) } else { Err(denied) }
 }
 
 pub(crate) fn set_request_tags(context: &mut ConditionValues, tags: &[(String, String)]) {

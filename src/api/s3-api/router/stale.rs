@@ -4,26 +4,15 @@
 //! objects under the old bucket ID, and find none.
 
 use std::pin::pin;
-use std::time::Duration;
 
-use cluster_state::{ClusterState, State};
+use cluster_state::State;
 use futures_util::future::{Either, select};
 use s3_types::{ErrorCode, Op, S3Error};
 use tokio::time::sleep;
 use types::BucketId;
 
-use crate::handler::S3Handler;
+use crate::handler::{S3Handler, STALE_AFTER};
 use crate::response::S3Response;
-
-/// A bucket deletion needs confirmation from every leaseholder, and gossip never declares one dead
-/// after a shorter silence than this. A node with fresher state therefore knows of every deletion
-/// that has started.
-const STALE_AFTER: Duration = Duration::from_secs(1);
-
-/// Returns whether the next cluster state view might have missed an entire bucket deletion.
-pub(crate) fn is_stale(cluster_state: &ClusterState) -> bool {
-    cluster_state.staleness() >= STALE_AFTER
-}
 
 /// The buckets of a request that may have been replaced.
 pub(crate) struct StaleBucketCheck {
