@@ -8,7 +8,7 @@ pub(crate) mod replication;
 pub(crate) mod settings;
 
 use auth::{Action, Resource};
-use cluster_state::{BucketSetting, Command, Versioning};
+use cluster_state::{BucketSetting, Command, CommandError, ProposeError, Versioning};
 use http::StatusCode;
 use http::header::{CONTENT_LENGTH, LOCATION};
 use maintenance::{DeleteBucketError, delete_bucket, sync_leaseholders};
@@ -22,6 +22,7 @@ use types::{BucketName, Epoch, Timestamp};
 use crate::error::{map_propose_error, map_store_error};
 use crate::handler::S3Handler;
 use crate::request::S3Request;
+use crate::request::authorization::bucket_exists_error;
 use crate::response::S3Response;
 use crate::sse;
 
@@ -99,7 +100,12 @@ pub(crate) async fn create(
         .cluster_state
         .create_bucket(principal, name, with_lock);
     let result = req.propose(handler, proposal).await?;
-    let (id, epoch) = result.map_err(|error| map_propose_error(&error))?;
+    let (id, epoch) = result.map_err(|error| match error {
+        ProposeError::Rejected(CommandError::BucketExists) => {
+            bucket_exists_error(&req.ctx, &handler.cluster_state.view(), &op.bucket)
+        }
+        error => map_propose_error(&error),
+    })?;
     let created = Occurrence::of_bucket(EventName::BucketCreated, (op.bucket.as_str(), id), epoch);
     handler
         .notifier

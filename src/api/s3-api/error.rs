@@ -54,9 +54,6 @@ pub(crate) fn map_write_error(error: store::WriteError<S3Error>) -> S3Error {
 pub(crate) fn map_propose_error(error: &cluster_state::ProposeError) -> S3Error {
     use cluster_state::{CommandError, ProposeError};
     match error {
-        ProposeError::Rejected(CommandError::BucketExists) => {
-            ErrorCode::BucketAlreadyOwnedByYou.into()
-        }
         ProposeError::Rejected(CommandError::NoSuchBucket) => ErrorCode::NoSuchBucket.into(),
         ProposeError::Rejected(CommandError::BucketDeleting | CommandError::Conflict) => {
             ErrorCode::OperationAborted.into()

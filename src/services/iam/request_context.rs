@@ -14,7 +14,7 @@ use http::HeaderMap;
 use http::header::{REFERER, USER_AGENT};
 use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
-use types::{BucketName, Timestamp};
+use types::{BucketName, ObjectKey, Timestamp};
 
 use crate::authenticator::AuthenticatedRequest;
 use crate::guardrails::Guardrails;
@@ -24,7 +24,7 @@ use crate::simulator::AccessSimulator;
 
 /// How long a loop over buckets or keys may evaluate policies before it yields.
 const TIME_SLICE: Duration = Duration::from_millis(1);
-/// How many prefixes are tried to find one that the caller may list.
+/// How many prefixes are tried to find one that the caller may list or upload to.
 const LISTING_PREFIXES_MAX: usize = 16;
 const TIME_KEYS: [&str; 2] = ["aws:CurrentTime", "aws:EpochTime"];
 const GROUP_KEYS: [&str; 2] = ["aws:groups", "ldap:groups"];
@@ -269,6 +269,24 @@ impl RequestContext {
             .flat_map(|policy| policy.listing_prefixes(bucket, &self.context))
             .take(LISTING_PREFIXES_MAX)
             .find_map(|prefix| self.authorize_listing(&policy_set, bucket, &prefix))
+    }
+
+    /// Returns whether the caller may upload to the whole bucket, or to a prefix that their
+    /// policies name.
+    pub fn may_upload_to(&self, state: &State, bucket: &BucketName) -> bool {
+        let Ok(policy_set) = self.policy_set(state, &Resource::Bucket(bucket.clone())) else {
+            return false;
+        };
+        let policies = policy_set.inline.iter().chain(policy_set.user.iter());
+        policies
+            .chain(&policy_set.bucket)
+            .flat_map(|policy| policy.named_prefixes(bucket, &self.context))
+            .take(LISTING_PREFIXES_MAX)
+            // A policy that covers all objects also matches an object named `*`.
+            .chain(["*".to_owned()])
+            .filter_map(|prefix| ObjectKey::parse(&prefix).ok())
+            .map(|key| Resource::Object(bucket.clone(), key))
+            .any(|object| self.authorize(state, Action::PutObject, object).is_ok())
     }
 
     /// Authorizes an action on the caller's own account, which is allowed by default.

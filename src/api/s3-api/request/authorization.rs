@@ -110,7 +110,7 @@ pub(crate) async fn authorize_op(
             first_visible_bucket(ctx, state).await?.ok_or(error)?
         }
         (Err(_), Op::CreateBucket(op)) if is_usable_bucket(ctx, state, &op.bucket) => {
-            return Err(ErrorCode::BucketAlreadyOwnedByYou.into());
+            return Err(bucket_exists_error(ctx, state, &op.bucket));
         }
         // Clients check their bucket and its region first. A listing reveals as much.
         (Err(error), Op::HeadBucket(op) | Op::GetBucketLocation(op)) => {
@@ -300,6 +300,25 @@ fn is_usable_bucket(ctx: &RequestContext, state: &State, name: &BucketName) -> b
     state.buckets.contains_key(name.as_str())
         && ctx.check_not_denied(state, action, &bucket).is_ok()
         && ObjectKey::parse("*").is_ok_and(is_allowed)
+}
+
+/// Returns the error for creating an existing bucket. Tools treat `BucketAlreadyOwnedByYou` as
+/// success, so only a caller who has configured the bucket or can use it gets that code.
+pub(crate) fn bucket_exists_error(
+    ctx: &RequestContext,
+    state: &State,
+    name: &BucketName,
+) -> S3Error {
+    let bucket = state.buckets.get(name.as_str());
+    let tenant = bucket.and_then(|bucket| bucket.charged_to.as_deref());
+    if tenant.is_some_and(|tenant| ctx.identity().user() == Some(tenant))
+        || authorize_some_listing(ctx, state, name).is_some()
+        || ctx.may_upload_to(state, name)
+    {
+        ErrorCode::BucketAlreadyOwnedByYou.into()
+    } else {
+        ErrorCode::BucketAlreadyExists.into()
+    }
 }
 
 /// Checks that the caller may tag a new object, since tags can grant access to others. MinIO does
