@@ -54,6 +54,8 @@ pub enum BucketSetting {
     PublicAccessBlock(Option<PublicAccessBlock>),
     /// The object ownership.
     Ownership(Option<ObjectOwnership>),
+    /// Whether the bucket's ACL is `public-read`.
+    PublicAcl(bool),
     /// Enables versioning, except for these keys. [`Command::SetVersioning`] removes them.
     VersioningExclusions(Shared<VersioningExclusions>),
     /// The notification rules.
@@ -82,6 +84,7 @@ impl BucketSetting {
             | Self::Website(_)
             | Self::PublicAccessBlock(_)
             | Self::Ownership(_)
+            | Self::PublicAcl(_)
             | Self::VersioningExclusions(_)
             | Self::Notification(_)
             | Self::Quota { .. } => FormatLevel::BASELINE,
@@ -99,6 +102,7 @@ impl BucketSetting {
             Self::Website(website) => website.is_none(),
             Self::PublicAccessBlock(block) => block.is_none(),
             Self::Ownership(ownership) => ownership.is_none(),
+            Self::PublicAcl(is_public) => !is_public,
             Self::VersioningExclusions(_) => false,
             Self::Notification(rules) => rules.is_none(),
             Self::Quota { bytes, objects } => bytes.is_none() && objects.is_none(),
@@ -117,6 +121,7 @@ impl BucketSetting {
             Self::Notification(rules) => bucket.notification.clone_from(rules),
             Self::PublicAccessBlock(block) => bucket.public_access_block = *block,
             Self::Ownership(ownership) => bucket.ownership = *ownership,
+            Self::PublicAcl(is_public) => bucket.public_acl = *is_public,
             Self::Quota { bytes, objects } => {
                 bucket.quota = *bytes;
                 bucket.object_quota = *objects;
@@ -152,9 +157,12 @@ pub struct Bucket {
     /// The restrictions on public policies and ACLs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub public_access_block: Option<PublicAccessBlock>,
-    /// The object ownership, which determines whether ACLs are rejected.
+    /// The object ownership, which determines whether ACLs are enforced, ignored or rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ownership: Option<ObjectOwnership>,
+    /// Whether the stored ACL is `public-read`. It counts only while [`Self::has_acls`] holds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub public_acl: bool,
     /// The replication rules and remote targets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication: Option<Shared<Replication>>,
@@ -348,6 +356,7 @@ impl State {
             policy: None,
             public_access_block: None,
             ownership: None,
+            public_acl: false,
             replication: None,
             cors: None,
             website: None,

@@ -150,6 +150,7 @@ fn bucket_settings_apply_without_losing_a_field() {
     assert_preserves(&state.buckets["locked"], &expected);
     let site = r#"{"cors":[{"id":"a"}],"public_access_block":{"block_public_acls":true},
         "website":{"index_suffix":"index.html"},
+        "public_acl":true,
         "ownership":"BucketOwnerEnforced","versioning_exclusions":{"folders":true}}"#;
     assert_preserves(&state.buckets["site"], site);
 }

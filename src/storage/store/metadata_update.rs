@@ -125,7 +125,7 @@ impl ErasureSet {
 }
 
 /// Describes an update to the queue's rules, given the earlier tags and lock and the new metadata.
-/// An update that clients cannot observe gets no entries.
+/// An update that causes no event and is not replicated gets no entries.
 fn entry_source<'a>(
     update: &MetadataUpdate,
     previous: &(Vec<(String, String)>, ObjectLock),
@@ -148,7 +148,9 @@ fn entry_source<'a>(
         MetadataUpdate::Receipt(receipt) if receipt.state == ReceiptState::Requested => {
             (ChangeKind::ReplicationRequested(receipt.target), None)
         }
-        MetadataUpdate::Envelope { .. } | MetadataUpdate::Receipt(_) => {
+        MetadataUpdate::Envelope { .. }
+        | MetadataUpdate::PublicRead(_)
+        | MetadataUpdate::Receipt(_) => {
             return EntrySource::Nothing;
         }
     };

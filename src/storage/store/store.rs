@@ -437,6 +437,22 @@ impl Store {
         Box::pin(self.update_metadata(bucket, key, version, update, context))
     }
 
+    /// Sets the ACL of a version to `public-read` or `private`, and returns its version ID.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::set_tags`].
+    pub fn set_public<'a>(
+        &'a self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        version: VersionId,
+        is_public: bool,
+    ) -> BoxFuture<'a, Result<VersionId, Error>> {
+        let update = MetadataUpdate::PublicRead(is_public);
+        Box::pin(self.update_metadata(bucket, key, Some(version), update, None))
+    }
+
     /// Merges the tags and the lock that a version has in another deployment. For each value, the
     /// later change wins, but COMPLIANCE retention is never weakened.
     ///

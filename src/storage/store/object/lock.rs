@@ -135,6 +135,7 @@ impl ErasureSet {
         let change = match update {
             MetadataUpdate::Tags(_)
             | MetadataUpdate::Envelope { .. }
+            | MetadataUpdate::PublicRead(_)
             | MetadataUpdate::Receipt(_)
             | MetadataUpdate::Foreign(_) => return Ok(()),
             MetadataUpdate::LegalHold(_) => None,

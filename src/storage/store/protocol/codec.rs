@@ -97,6 +97,7 @@ convert_oneof!(MetadataUpdate => pb::MetadataUpdate, pb::metadata_update::Kind {
     Envelope { old, new } => Envelope(pb::ReplaceEnvelope { old, new }),
     Retention(change) => Retention(change),
     LegalHold(is_on) => LegalHold(is_on),
+    PublicRead(is_public) => PublicRead(is_public),
     Receipt(receipt) => Receipt(receipt),
 });
 convert_struct!(Receipt => pb::ReplicationReceipt { target, state, resync, digest, remote_version });

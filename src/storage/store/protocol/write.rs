@@ -129,6 +129,8 @@ pub(crate) enum MetadataUpdate {
     Retention(RetentionChange),
     /// Place or lift a legal hold.
     LegalHold(bool),
+    /// Set the ACL to `public-read` or `private`.
+    PublicRead(bool),
     /// Merge the tags and the lock from another deployment.
     Foreign(Box<ForeignMetadata>),
     /// Store a receipt of outgoing replication.
@@ -147,6 +149,7 @@ impl MetadataUpdate {
             Self::Tags(tags) => metadata.tags.clone_from(tags),
             Self::Retention(change) => metadata.lock.retention = change.retention,
             Self::LegalHold(is_on) => metadata.lock.legal_hold = Some(*is_on),
+            Self::PublicRead(is_public) => metadata.is_public = *is_public,
             // The result depends on the version and the time: see `ErasureSet::merge_foreign`.
             Self::Foreign(_) => {}
             Self::Receipt(receipt) => receipt.merge_into(&mut metadata.receipts),

@@ -183,6 +183,8 @@ pub struct ObjectMetadata {
     pub receipts: Vec<Receipt>,
     /// The retention and legal hold. For uploads: those that the object will get.
     pub lock: ObjectLock,
+    /// Whether the ACL is `public-read`. For uploads: whether the object's will be.
+    pub is_public: bool,
     /// The tag and content of each section that a newer release added. They stay with the version
     /// through every rewrite, but a copy is a new version and does not inherit them.
     pub unknown_sections: Vec<(u8, Vec<u8>)>,
@@ -225,6 +227,8 @@ const VERSION_MAC: u8 = 9;
 const OBJECT_LOCK: u8 = MUST_UNDERSTAND | 11;
 /// `tags (8) ‖ retention (8) ‖ legal hold (8)`, in Unix nanoseconds. 0 means that a time is not set.
 const CHANGE_TIMES: u8 = 12;
+/// Empty. Present if the ACL is `public-read`.
+const PUBLIC_READ: u8 = 20;
 /// For each receipt: `target (8) ‖ state (1) ‖ resync (4) ‖ digest (8) ‖ remote version (string)`. The
 /// state is 1 if requested, 2 if completed and 3 if failed.
 const RECEIPTS: u8 = 30;
@@ -301,6 +305,9 @@ impl ObjectMetadata {
         if !self.lock.is_empty() {
             put_section(&mut out, OBJECT_LOCK, |out| put_lock(out, self.lock));
         }
+        if self.is_public {
+            put_section(&mut out, PUBLIC_READ, |_| {});
+        }
         put_receipts(&mut out, &self.receipts);
         for (tag, content) in &self.unknown_sections {
             put_section(&mut out, *tag, |out| out.extend_from_slice(content));
@@ -367,6 +374,7 @@ impl ObjectMetadata {
                 UPLOAD => metadata.upload = Some(SequenceNumber::from_bytes(content.array()?)),
                 CHANGE_TIMES => metadata.changed = content.change_times()?,
                 FOREIGN_UPLOAD => metadata.foreign_upload = Some(content.foreign_upload()?),
+                PUBLIC_READ => metadata.is_public = true,
                 RECEIPTS => metadata.receipts = content.receipts()?,
                 OBJECT_LOCK => metadata.lock = content.lock()?,
                 MUST_UNDERSTAND.. => return Err(TooNew),
@@ -685,6 +693,7 @@ mod tests {
             changed: ChangeTimes::default(),
             receipts: Vec::new(),
             lock: ObjectLock::default(),
+            is_public: false,
             unknown_sections: Vec::new(),
         }
     }
@@ -710,6 +719,17 @@ mod tests {
             ..ObjectMetadata::default()
         };
         let bytes = [8, 0x8b, 10, 0, 0, 0, 1, 2, 2, 1, 0, 0, 0, 0, 0, 0];
+        assert_eq!(metadata.encode(), bytes[..]);
+        assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
+    }
+
+    #[test]
+    fn public_acl_has_a_stable_encoding() {
+        let metadata = ObjectMetadata {
+            is_public: true,
+            ..ObjectMetadata::default()
+        };
+        let bytes = [8, 20, 0, 0, 0, 0];
         assert_eq!(metadata.encode(), bytes[..]);
         assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
     }

@@ -144,7 +144,11 @@ fn arb_lock_update() -> impl Strategy<Value = MetadataUpdate> {
             bypass_governance,
         })
     });
-    prop_oneof![retention, any::<bool>().prop_map(MetadataUpdate::LegalHold)]
+    prop_oneof![
+        retention,
+        any::<bool>().prop_map(MetadataUpdate::LegalHold),
+        any::<bool>().prop_map(MetadataUpdate::PublicRead)
+    ]
 }
 
 fn arb_op() -> impl Strategy<Value = KeyOp> {
