@@ -228,7 +228,7 @@ pub(super) fn xml(input: &[u8]) -> Option<()> {
         .or_else(|| s3_types::parse_public_access_block(input).ok().map(drop))
         .or_else(|| s3_types::parse_ownership_controls(input).ok().map(drop))
         .or_else(|| s3_types::parse_create_bucket(input).ok().map(drop))
-        .or_else(|| s3_types::parse_acl(input, &owner()).ok())
+        .or_else(|| s3_types::parse_acl(input).ok().map(drop))
 }
 
 /// Returns the file of a form, if the server has buffered `ahead` bytes of it.

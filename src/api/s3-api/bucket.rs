@@ -88,10 +88,9 @@ pub(crate) async fn create(
         authorize(Action::PutBucketObjectLockConfiguration)?;
         authorize(Action::PutBucketVersioning)?;
     }
-    if req.ownership.is_some() {
-        let bucket = Resource::Bucket(op.bucket.clone());
-        req.ctx
-            .authorize(&req.state, Action::PutBucketOwnershipControls, bucket)?;
+    if let Some(ownership) = req.ownership {
+        authorize(Action::PutBucketOwnershipControls)?;
+        settings::authorize_ownership(&op, &req, ownership)?;
     }
     let name = op.bucket.as_str().to_owned();
     let location = format!("/{name}");
@@ -114,8 +113,12 @@ pub(crate) async fn create(
         let command = tags_command(&op, &tags).for_bucket(op.bucket.as_str(), id);
         propose(handler, &req, command).await?;
     }
-    if req.ownership.is_some() {
-        let command = settings::command(&op, BucketSetting::Ownership(req.ownership));
+    let ownership = req.ownership.map(Some).map(BucketSetting::Ownership);
+    let acl = req
+        .sets_public_acl
+        .then_some(BucketSetting::PublicAcl(true));
+    for setting in ownership.into_iter().chain(acl) {
+        let command = settings::command(&op, setting);
         propose(handler, &req, command.for_bucket(op.bucket.as_str(), id)).await?;
     }
     Ok(S3Response::empty(StatusCode::OK).with_header(LOCATION, &location))
@@ -323,15 +326,11 @@ async fn set_encryption(
     configure(handler, op, req, command).await
 }
 
-pub(crate) fn get_acl(
-    handler: &S3Handler,
-    op: &BucketTarget,
-    req: &S3Request,
-) -> Result<S3Response, S3Error> {
-    req.bucket(&op.bucket)?;
+pub(crate) fn get_acl(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
+    let bucket = req.bucket(&op.bucket)?;
     Ok(S3Response::xml(
         StatusCode::OK,
-        s3_types::access_control_policy(&handler.owner),
+        s3_types::access_control_policy(bucket.public_acl && bucket.has_acls()),
     ))
 }
 
@@ -343,14 +342,13 @@ pub(crate) fn get_unset_config(
     Ok(S3Response::xml(StatusCode::OK, op.kind.response()))
 }
 
-/// Handles `PutBucketAcl`. Accepts only the existing private ACL, and changes nothing.
+/// Handles `PutBucketAcl`.
 pub(crate) async fn put_acl(
     handler: &S3Handler,
     op: BucketTarget,
     req: S3Request,
 ) -> Result<S3Response, S3Error> {
-    req.bucket(&op.bucket)?;
-    let (_, document) = req.read_document(handler).await?;
-    s3_types::parse_acl(&document, &handler.owner)?;
+    let command = settings::command(&op, BucketSetting::PublicAcl(req.sets_public_acl));
+    configure(handler, &op, &req, command).await?;
     Ok(S3Response::empty(StatusCode::OK))
 }

@@ -143,8 +143,8 @@ impl store::Body for CopyBody {
 }
 
 /// Builds the copy's body, applying the metadata and tagging directives and deciding whether to
-/// recompute the checksum. The lock and unknown metadata sections describe the source version and
-/// are not copied.
+/// recompute the checksum. The lock, the ACL and unknown metadata sections describe the source
+/// version and are not copied.
 fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> CopyBody {
     let requested = new_metadata(op.new.clone());
     let (headers, user) = match op.metadata {
@@ -246,6 +246,7 @@ pub(crate) async fn object(
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
     let mut body = copy_body(op, source.bytes, source.metadata);
+    body.metadata.is_public = req.sets_public_acl;
     if op.tagging == Directive::Copy && !body.metadata.tags.is_empty() {
         Box::pin(authorize_copied_tags(handler, req, op, &body.metadata.tags)).await?;
     }

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 use types::{BucketId, BucketName, ObjectKey, SequenceNumber};
 
 use crate::error::map_store_error;
+use crate::ignored_acls::IgnoredAcls;
 use crate::quota::Quotas;
 use crate::upload_id::UploadIds;
 
@@ -48,6 +49,8 @@ pub struct S3HandlerConfig {
     pub body_idle_timeout: Duration,
     /// Bucket quota accounting.
     pub quotas: Arc<Quotas>,
+    /// Receives the buckets in which a public ACL had no effect.
+    pub ignored_acls: Arc<IgnoredAcls>,
     /// Receives the events of reads and buckets, and knows the notification targets.
     pub notifier: Arc<Notifier>,
     /// Subscribes to the events of all nodes.
@@ -69,6 +72,7 @@ pub struct S3Handler {
     pub(crate) body_idle_timeout: Duration,
     pub(crate) iam: Arc<Iam>,
     pub(crate) quotas: Arc<Quotas>,
+    pub(crate) ignored_acls: Arc<IgnoredAcls>,
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) subscribe: EventSubscriber,
     pub(crate) owner: Owner,
@@ -77,10 +81,6 @@ pub struct S3Handler {
 impl S3Handler {
     /// Creates a handler.
     pub fn new(config: S3HandlerConfig) -> Self {
-        let owner = Owner {
-            id: Owner::ID.to_owned(),
-            display_name: "sarsen".to_owned(),
-        };
         Self {
             etag_cipher: EtagCipher::new(config.cluster_state.keyring_root()),
             upload_ids: UploadIds::new(config.cluster_state.keyring_root()),
@@ -95,9 +95,10 @@ impl S3Handler {
             body_idle_timeout: config.body_idle_timeout,
             iam: config.iam,
             quotas: config.quotas,
+            ignored_acls: config.ignored_acls,
             notifier: config.notifier,
             subscribe: config.subscribe,
-            owner,
+            owner: Owner::of_deployment(),
         }
     }
 

@@ -37,6 +37,7 @@ mod expiration;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod handler;
+mod ignored_acls;
 mod list;
 mod metadata;
 mod multipart;
@@ -50,6 +51,7 @@ mod sse;
 mod upload_id;
 
 pub use handler::{EventSubscriber, S3Handler, S3HandlerConfig};
+pub use ignored_acls::IgnoredAcls;
 pub use quota::{Quotas, ScannedUsage, UsageSource};
 pub use response::ResponseBody;
 pub use sse::replication::ReplicationDecryptor;

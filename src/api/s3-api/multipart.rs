@@ -89,6 +89,7 @@ pub(crate) async fn create(
     let class = op.new.storage_class;
     let mut metadata = ObjectMetadata {
         required_checksum: op.checksum.map(to_requirement),
+        is_public: req.sets_public_acl,
         ..new_metadata(op.new)
     };
     let sse_mode = sse::for_new_object(handler, &bucket, &op.key, req, &mut metadata).await?;

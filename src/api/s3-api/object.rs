@@ -162,6 +162,7 @@ pub(crate) async fn write(
     let now = req.now;
     let foreign = req.foreign.as_deref();
     body.metadata = new_metadata(op.new);
+    body.metadata.is_public = req.sets_public_acl;
     body.metadata.changed = foreign.map(|foreign| foreign.changed).unwrap_or_default();
     let tags = body.metadata.tags.clone();
     body.ensure_checksum(ChecksumAlgorithm::DEFAULT);

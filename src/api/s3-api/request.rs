@@ -5,6 +5,7 @@
 //! replaced. Handlers therefore read documents with [`S3Request::read_document`] and object data
 //! through [`ReauthorizedBody`].
 
+mod acl;
 mod actions;
 pub(crate) mod authorization;
 pub(crate) mod body;
@@ -74,6 +75,8 @@ pub(crate) struct S3Request {
     pub(crate) foreign: Option<Box<ForeignRequest>>,
     /// The value of `x-amz-object-ownership`.
     pub(crate) ownership: Option<ObjectOwnership>,
+    /// Whether the request stores the ACL `public-read`, and is authorized to.
+    pub(crate) sets_public_acl: bool,
     incoming: Option<(IncomingBody, Result<PayloadAuth, S3Error>)>,
     pub(crate) body_state: BodyState,
     /// The body, if it was read before authorization.
@@ -128,7 +131,7 @@ impl S3Request {
         authorization::authorize_version(handler, &self.ctx, &self.state, action, version).await
     }
 
-    /// Authorizes the request again for the version actually found, if policies depend on its tags.
+    /// Authorizes the request again for the version actually found, if its tags or ACL decide.
     pub(crate) fn recheck_tags(
         &self,
         version: Option<VersionId>,
@@ -257,6 +260,9 @@ impl S3Request {
         let grant =
             authorization::authorize_op(handler, &ctx, &state, op, self.foreign.as_deref(), action)
                 .await?;
+        if self.sets_public_acl {
+            Box::pin(acl::authorize_public(handler, &ctx, &state, op)).await?;
+        }
         if !op.is_listen() {
             restrictions::check_change(&state, &ctx, op, self.foreign.is_some())?;
         }
@@ -340,13 +346,13 @@ impl S3Handler {
             // The request is authorized again below, which covers a wait for the request slot.
             body_state.admission.acquire_request_slot().await?;
         }
+        let parsed = document.as_ref().and_then(|result| result.as_ref().ok());
         let ctx = self.iam.request_context(&authenticated, || {
-            let document = document.as_ref().and_then(|result| result.as_ref().ok());
             let mut keys = iam::base_conditions(&head.headers, client, now);
             if let Some(verified) = &authenticated.verified {
                 verified.set_condition_keys(&mut keys, now);
             }
-            condition_keys::describe(&mut keys, &request, document, self.region(), now);
+            condition_keys::describe(&mut keys, &request, parsed, self.region(), now);
             keys
         });
         let ctx = Arc::clone(info.ctx.insert(Arc::new(ctx)));
@@ -355,6 +361,11 @@ impl S3Handler {
             authorization::authorize_op(self, &ctx, &state, op, request.foreign.as_ref(), action)
                 .await?;
         let signature = authenticated.verified.as_ref();
+        // First, because AWS's errors for disabled ACLs take precedence over `NotImplemented`.
+        let sets_public_acl = acl::resolve(self, &state, &request, parsed, signature)?;
+        if sets_public_acl {
+            Box::pin(acl::authorize_public(self, &ctx, &state, op)).await?;
+        }
         restrictions::check(&state, &request, ctx.identity(), signature, &self.owner)?;
         restrictions::check_foreign_times(&request, now)?;
         if !matches!(head.method, Method::GET | Method::HEAD) {
@@ -376,6 +387,7 @@ impl S3Handler {
             extension: request.extension.map(Box::new),
             foreign: request.foreign.map(Box::new),
             ownership: request.explicit.ownership,
+            sets_public_acl,
             incoming: incoming.zip(Some(payload_auth)),
             body_state: body_state.clone(),
             document: document.transpose()?,

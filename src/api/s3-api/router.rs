@@ -265,7 +265,7 @@ impl S3Handler {
             Op::DeleteBucketOwnershipControls(op) => {
                 settings::delete(self, &op, &req, BucketSetting::Ownership(None)).await
             }
-            Op::GetBucketAcl(op) => bucket::get_acl(self, &op, &req),
+            Op::GetBucketAcl(op) => bucket::get_acl(&op, &req),
             Op::PutBucketAcl(op) => bucket::put_acl(self, op, req).await,
             Op::GetBucketWebsite(op) => settings::get_website(self, &op, &req),
             Op::PutBucketWebsite(op) => settings::put_website(self, op, req).await,

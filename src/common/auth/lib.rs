@@ -49,8 +49,8 @@ pub use error::Error;
 pub use key::{AccessKey, SecretKey};
 pub use metrics_token::verify_metrics_token;
 pub use permit::{
-    BUCKET_POLICY_ACTIONS, Denied, Identity, Owner, Permit, PolicySet, Resource, authorize,
-    authorize_self_service, is_administrator,
+    BUCKET_POLICY_ACTIONS, Denied, Identity, Owner, Permit, PolicySet, PublicAcls, Resource,
+    authorize, authorize_self_service, is_administrator,
 };
 pub use policy::{
     BUILT_IN, ConditionTrace, ConditionValues, Effect, JWT_CLAIMS, MalformedPolicy, Mismatch,

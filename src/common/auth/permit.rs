@@ -158,8 +158,28 @@ pub const BUCKET_POLICY_ACTIONS: [Action; 3] = [
     Action::PutBucketPolicy,
 ];
 
-/// The policies that apply to a request.
-#[derive(Debug, Default)]
+/// Which ACLs of a request's resource are `public-read` (decision 0091).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct PublicAcls {
+    /// That of the bucket, which lets any caller list the current objects.
+    pub bucket: bool,
+    /// That of the requested version, which lets any caller read it.
+    pub object: bool,
+}
+
+impl PublicAcls {
+    /// Returns whether the ACLs allow an action that no policy denies.
+    pub fn grant(self, action: Action) -> bool {
+        match action {
+            Action::ListBucket => self.bucket,
+            Action::GetObject | Action::GetObjectVersion => self.object,
+            _ => false,
+        }
+    }
+}
+
+/// The policies and ACLs that apply to a request.
+#[derive(Debug, Clone, Default)]
 pub struct PolicySet {
     /// The policies attached to the user and their groups.
     pub user: Arc<[Arc<Policy>]>,
@@ -168,9 +188,21 @@ pub struct PolicySet {
     /// The inline policy of a service account or session. It can only narrow the owner's
     /// permissions.
     pub inline: Option<Arc<Policy>>,
+    /// `None` if ACLs are disabled or ignored.
+    pub acls: Option<PublicAcls>,
 }
 
 impl PolicySet {
+    /// Returns the set for a version whose ACL is `public-read` or `private`.
+    #[must_use]
+    pub fn with_object_acl(&self, is_public: bool) -> Self {
+        let mut set = self.clone();
+        if let Some(acls) = &mut set.acls {
+            acls.object = is_public;
+        }
+        set
+    }
+
     /// Returns whether any of the policies has a condition on existing object tags.
     pub fn uses_object_tags(&self) -> bool {
         let mut all = self.user.iter().chain(&self.bucket).chain(&self.inline);
@@ -245,7 +277,10 @@ impl PolicySet {
         let owner_allowed = match (user_effect, bucket_effect) {
             _ if is_root => true,
             (Some(Effect::Deny), _) | (_, Some(Effect::Deny)) => false,
-            (None, None) => default_effect == Some(Effect::Allow),
+            (None, None) => {
+                default_effect == Some(Effect::Allow)
+                    || self.acls.is_some_and(|acls| acls.grant(action))
+            }
             _ => true,
         };
         request.requires_name = inline_requires_name;
@@ -364,7 +399,7 @@ mod tests {
             bucket: Some(Arc::new(
                 Policy::parse_for_bucket(&text, &bucket()).unwrap(),
             )),
-            inline: None,
+            ..PolicySet::default()
         }
     }
 
@@ -435,6 +470,40 @@ mod tests {
     }
 
     #[test]
+    fn public_acls_grant_only_reads_and_yield_to_policies() {
+        let granted = |identity: &Identity, policy_set: &PolicySet| {
+            let all = Action::ALL.iter().copied();
+            Vec::from_iter(all.filter(|action| is_allowed(identity, *action, policy_set)))
+        };
+        let with_acls = |bucket, object, policy_set: PolicySet| PolicySet {
+            acls: Some(PublicAcls { bucket, object }),
+            ..policy_set
+        };
+        let write_only = Policy::parse_for_identity(crate::built_in("writeonly").unwrap());
+        let narrowed = PolicySet {
+            inline: Some(Arc::new(write_only.unwrap())),
+            ..PolicySet::default()
+        };
+        for identity in [Identity::Anonymous, user()] {
+            let listable = with_acls(true, false, PolicySet::default());
+            assert_eq!(granted(&identity, &listable), [Action::ListBucket]);
+            let readable = with_acls(false, true, PolicySet::default());
+            assert_eq!(
+                granted(&identity, &readable),
+                [Action::GetObject, Action::GetObjectVersion]
+            );
+            for policy_set in [
+                readable.with_object_acl(false),
+                PolicySet::default().with_object_acl(true),
+                with_acls(true, true, make_policy_set("\"*\"", "Deny", None)),
+                with_acls(true, true, narrowed.clone()),
+            ] {
+                assert!(granted(&identity, &policy_set).is_empty(), "{policy_set:?}");
+            }
+        }
+    }
+
+    #[test]
     fn self_service_is_allowed_unless_denied() {
         let allows = |identity: &Identity, policy_set: &PolicySet| {
             authorize_self_service(
@@ -461,7 +530,7 @@ mod tests {
         let key = |own, key| PolicySet {
             user: [policy(own)].into(),
             inline: Some(policy(key)),
-            bucket: None,
+            ..PolicySet::default()
         };
         let location = Action::GetBucketLocation;
         for (identity, policy_set, lists, locates) in [

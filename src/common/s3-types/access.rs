@@ -23,7 +23,7 @@ const BLOCK_ELEMENTS: [&str; 4] = [
 pub struct PublicAccessBlock {
     /// Rejects requests that carry a public ACL.
     pub block_public_acls: bool,
-    /// Makes public ACLs grant nothing. No ACL ever does, so the value is only reported back.
+    /// Makes public ACLs grant nothing.
     pub ignore_public_acls: bool,
     /// Rejects new bucket policies that are public.
     pub block_public_policy: bool,
@@ -67,7 +67,7 @@ pub fn public_access_block_configuration(block: PublicAccessBlock) -> String {
 /// A bucket's object ownership (S3 User Guide, "Controlling ownership of objects").
 ///
 /// All buckets and objects have the same owner, so the values differ only in whether ACLs are
-/// rejected.
+/// enabled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectOwnership {
     /// ACLs are disabled, and requests that set one fail.

@@ -223,7 +223,7 @@ impl S3Error {
     }
 
     /// Creates an `InvalidArgument` error with AWS's `ArgumentName` and `ArgumentValue` elements.
-    pub(crate) fn invalid_argument(
+    pub fn invalid_argument(
         name: &str,
         value: &str,
         message: impl Into<Cow<'static, str>>,

@@ -138,10 +138,9 @@ ops! {
     bucket PutBucketOwnershipControls(BucketTarget),
     /// `DELETE /bucket?ownershipControls`.
     bucket DeleteBucketOwnershipControls(BucketTarget),
-    /// `GET /bucket?acl`: always reports full control for the owner only.
+    /// `GET /bucket?acl`.
     bucket GetBucketAcl(BucketTarget),
-    /// `PUT /bucket?acl`: only `private` is legal, in the header or in the body, which is read by
-    /// `parse_acl`.
+    /// `PUT /bucket?acl`: the ACL is in a header or in the body, which is read by `parse_acl`.
     bucket PutBucketAcl(BucketTarget),
     /// `GET` of a bucket configuration that is not implemented, and so never set.
     bucket GetAbsentConfiguration(GetAbsentConfiguration),

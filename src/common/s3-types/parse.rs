@@ -81,6 +81,8 @@ pub struct Request {
 pub struct ExplicitFields {
     /// The value of `x-amz-acl`.
     pub canned_acl: Option<String>,
+    /// The value of `x-amz-grant-read`, if it names only the group of all users.
+    pub public_grant: Option<String>,
     /// The value of `x-amz-object-ownership`.
     pub ownership: Option<ObjectOwnership>,
     /// Whether `x-amz-storage-class` has a value.
@@ -177,6 +179,7 @@ pub fn parse(
         extension,
         explicit: ExplicitFields {
             canned_acl: non_empty_header(&headers, "x-amz-acl")?,
+            public_grant: feature::public_grant(&headers)?,
             ownership: object_ownership(&headers)?,
             storage_class: non_empty_header(&headers, "x-amz-storage-class")?.is_some(),
             metadata_directive: non_empty_header(&headers, "x-amz-metadata-directive")?.is_some(),

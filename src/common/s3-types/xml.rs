@@ -17,6 +17,7 @@ mod tagging;
 mod versions;
 mod write;
 
+pub(crate) use acl::ALL_USERS;
 pub use acl::{access_control_policy, parse_acl};
 pub use attributes::{ObjectAttributes, object_attributes};
 pub use bucket::{
@@ -54,6 +55,14 @@ pub struct Owner {
 impl Owner {
     /// The canonical user ID of every deployment. It is also the value of `x-amz-id-2`.
     pub const ID: &str = "02d6176db174dc93cb1b899f7c6078f08654445fe8cf1b6ce98d8855f66bdbf4";
+
+    /// Returns the owner of all buckets and objects.
+    pub fn of_deployment() -> Self {
+        Self {
+            id: Self::ID.to_owned(),
+            display_name: "sarsen".to_owned(),
+        }
+    }
 
     fn write(&self, document: &mut Document, element: &str) {
         document.element(element, |xml| self.write_fields(xml));

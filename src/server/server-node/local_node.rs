@@ -19,7 +19,7 @@ use membership::{Member, Membership, NodeDriveStatus, NodeHealStatus};
 use parking_lot::Mutex;
 use placement::StorageClasses;
 use proto::admin::{CanSpareRequest, LockedKey};
-use s3_api::Quotas;
+use s3_api::{IgnoredAcls, Quotas};
 use server_host::metrics::{HostDriveMetrics, HostMetrics};
 use server_host::profile::Profiler;
 use server_host::shutdown::ServiceControl;
@@ -97,6 +97,8 @@ pub struct LocalNode {
     pub usage: watch::Receiver<UsageSnapshot>,
     /// Enforces the bucket quotas.
     pub quotas: Arc<Quotas>,
+    /// The buckets in which a public ACL had no effect.
+    pub ignored_acls: Arc<IgnoredAcls>,
     /// Freezes, restarts or stops this node.
     pub control: Arc<ServiceControl>,
     /// The root credential in this node's environment.

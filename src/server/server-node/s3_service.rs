@@ -50,6 +50,7 @@ pub fn s3_handler_config(node: &LocalNode, config: &Config) -> S3HandlerConfig {
         website: config.website_endpoint(),
         body_idle_timeout: config.limits.idle_timeout,
         quotas: Arc::clone(&node.quotas),
+        ignored_acls: Arc::clone(&node.ignored_acls),
         notifier: Arc::clone(&node.sources.notifier),
         subscribe: Box::new(|_| mpsc::channel(1).1),
     }

@@ -457,6 +457,7 @@ fn build_node(
     let quotas = Quotas::new(Box::new(move |bucket| usage.borrow().bytes(bucket)));
     let node = Arc::new(LocalNode {
         quotas: Arc::new(quotas),
+        ignored_acls: Arc::default(),
         iam,
         replicator,
         draining,

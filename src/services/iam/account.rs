@@ -51,7 +51,7 @@ impl Iam {
         let (Some(owner), Some(signature)) = (&request.key_owner, &request.verified) else {
             let bucket = bucket.and_then(|name| request.state.buckets.get(name.as_str()));
             let host = bucket
-                .filter(|bucket| bucket.policy.is_some())
+                .filter(|bucket| bucket.policy.is_some() || bucket.has_acls())
                 .and_then(|bucket| bucket.charged_to.as_deref());
             return Account {
                 class: CallerClass::Anonymous,

@@ -1,7 +1,7 @@
 //! Restrictions on the whole deployment that no policy or bucket setting lifts (decision 0079).
 
-use auth::{CLOCK_SKEW_MAX_MS, Policy};
-use cluster_state::State;
+use auth::{CLOCK_SKEW_MAX_MS, Policy, PublicAcls};
+use cluster_state::{Bucket, State};
 use s3_types::{ErrorCode, S3Error};
 use types::{BucketName, ObjectLockConfig, Retention, RetentionPeriod, Timestamp};
 
@@ -15,7 +15,7 @@ pub fn exceeds_clock_skew(time: Timestamp, limit: Timestamp) -> bool {
 pub struct Guardrails {
     /// The longest retention that can be set, counted from the time of the request.
     pub max_retention: Option<RetentionPeriod>,
-    /// Whether all buckets act as if `BlockPublicPolicy` and `RestrictPublicBuckets` were on.
+    /// Whether all buckets act as if every setting of their public access block were on.
     pub blocks_public_access: bool,
 }
 
@@ -83,6 +83,37 @@ impl Guardrails {
             return Err(S3Error::new(ErrorCode::AccessDenied, message));
         }
         Ok(())
+    }
+
+    /// Checks a new public ACL against the public access blocks of the deployment and the bucket.
+    ///
+    /// # Errors
+    ///
+    /// `AccessDenied` if either block rejects it.
+    pub fn check_public_acl(self, bucket: Option<&Bucket>) -> Result<(), S3Error> {
+        let block = bucket.and_then(|bucket| bucket.public_access_block);
+        let message = if self.blocks_public_access {
+            "The ACL is public, and this deployment blocks public access. Omit the ACL, or ask an \
+             administrator to turn off `limits block_public_access`."
+        } else if block.is_some_and(|block| block.block_public_acls) {
+            "The ACL is public, and the bucket's public access block has BlockPublicAcls on. Omit \
+             the ACL."
+        } else {
+            return Ok(());
+        };
+        Err(S3Error::new(ErrorCode::AccessDenied, message))
+    }
+
+    /// Returns the ACLs that apply to a private object of `bucket`, or `None` if its ACLs are
+    /// disabled or ignored.
+    pub fn effective_acls(self, bucket: &Bucket) -> Option<PublicAcls> {
+        let block = bucket.public_access_block;
+        let is_ignored =
+            self.blocks_public_access || block.is_some_and(|block| block.ignore_public_acls);
+        (bucket.has_acls() && !is_ignored).then_some(PublicAcls {
+            bucket: bucket.public_acl,
+            object: false,
+        })
     }
 
     /// Returns the guardrails for changes. A standby must store whatever its primary has accepted.

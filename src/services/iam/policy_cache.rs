@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 
-use auth::{AccessKey, Identity, MalformedPolicy, Owner, Policy, PolicySet, built_in};
+use auth::{AccessKey, Identity, MalformedPolicy, Owner, Policy, PolicySet, PublicAcls, built_in};
 use cluster_state::State;
 use parking_lot::{Mutex, RwLock};
 use types::{BucketId, BucketName};
@@ -142,17 +142,28 @@ impl PolicyCache {
             policy_set.user =
                 key_owner.policies(state, || self.attached_to(state, &key_owner.owner))?;
         }
+        policy_set.acls = bucket.and_then(|name| self.effective_acls(state, name));
         if let Some(name) = bucket
             && let Some(policy) = self.for_bucket(state, name)
         {
             let policy = ok_or_log(name.as_str(), policy)?;
-            // Without the bucket policy, nothing allows an anonymous request.
+            // Without the bucket policy and the ACLs, nothing allows an anonymous request.
             let is_restricted = *identity == Identity::Anonymous
                 && self.guardrails.read().restricts_public_policy(state, name)
                 && policy.is_public();
             policy_set.bucket = (!is_restricted).then_some(policy);
+            policy_set.acls = policy_set.acls.filter(|_| !is_restricted);
         }
         Some(policy_set)
+    }
+
+    /// Returns [`Guardrails::effective_acls`], without taking the lock if the bucket has no ACLs.
+    pub(crate) fn effective_acls(&self, state: &State, name: &BucketName) -> Option<PublicAcls> {
+        let bucket = state
+            .buckets
+            .get(name.as_str())
+            .filter(|bucket| bucket.has_acls())?;
+        self.guardrails.read().effective_acls(bucket)
     }
 
     /// Returns the policy of a bucket, or `None` if it has none.

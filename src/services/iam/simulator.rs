@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use auth::{
-    Action, ConditionValues, MalformedPolicy, Owner, Policy, PolicySet, Resource, built_in,
+    Action, ConditionValues, MalformedPolicy, Owner, Policy, PolicySet, PublicAcls, Resource,
+    built_in,
 };
 use cluster_state::State;
 use types::{BucketName, Timestamp};
@@ -92,6 +93,10 @@ pub struct AccessSimulator {
     policies: Vec<AppliedPolicy>,
     /// Whether a public access block restricts the policy of the selected bucket.
     restricts_public_policy: bool,
+    /// Whether that block denies all requests of this caller.
+    is_restricted: bool,
+    /// The ACLs of the selected bucket. Objects are not looked up, and count as private.
+    pub acls: Option<PublicAcls>,
     cache: Arc<PolicyCache>,
 }
 
@@ -141,6 +146,8 @@ impl AccessSimulator {
             context,
             policies,
             restricts_public_policy: false,
+            is_restricted: false,
+            acls: None,
             cache,
         }
     }
@@ -160,6 +167,7 @@ impl AccessSimulator {
         let guardrails = *self.cache.guardrails.read();
         self.restricts_public_policy =
             bucket.is_some_and(|name| guardrails.restricts_public_policy(state, name));
+        self.acls = bucket.and_then(|name| self.cache.effective_acls(state, name));
         let policy = bucket.and_then(|name| {
             let parsed = self.cache.for_bucket(state, name)?.ok();
             Some(AppliedPolicy::new(
@@ -196,8 +204,8 @@ impl AccessSimulator {
                 .flat_map(|applied| &applied.parsed)
                 .any(|parsed| parsed.is_public())
         };
-        let is_restricted = self.owner.is_none() && self.restricts_public_policy && is_public();
-        if self.owner != Some(Owner::Root) && !is_restricted {
+        self.is_restricted = self.owner.is_none() && self.restricts_public_policy && is_public();
+        if self.owner != Some(Owner::Root) && !self.is_restricted {
             self.policies.extend(policy);
         }
     }
@@ -267,6 +275,7 @@ impl AccessSimulator {
             }
         }
         policy_set.user = attached.into();
+        policy_set.acls = self.acls.filter(|_| !self.is_restricted);
         self.is_enabled && policy_set.would_allow(self.owner.as_ref(), action, resource, context)
     }
 }

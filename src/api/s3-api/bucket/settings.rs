@@ -1,8 +1,9 @@
 //! The operations on a bucket's CORS rules, website, public access block and ownership controls.
 
+use auth::{Action, Resource};
 use cluster_state::{BucketSetting, Command};
 use http::{HeaderName, StatusCode};
-use s3_types::{BucketTarget, ErrorCode, S3Error, WEBSITE_URL_HEADER};
+use s3_types::{BucketTarget, ErrorCode, ObjectOwnership, S3Error, WEBSITE_URL_HEADER};
 
 use crate::bucket::configure;
 use crate::handler::S3Handler;
@@ -100,6 +101,24 @@ pub(crate) fn get_ownership(op: &BucketTarget, req: &S3Request) -> Result<S3Resp
     ))
 }
 
+/// Checks that a caller who enables ACLs could also make the bucket public with a policy.
+pub(super) fn authorize_ownership(
+    op: &BucketTarget,
+    req: &S3Request,
+    ownership: ObjectOwnership,
+) -> Result<(), S3Error> {
+    let bucket = Resource::Bucket(op.bucket.clone());
+    let permit = req
+        .ctx
+        .authorize(&req.state, Action::PutBucketPolicy, bucket);
+    if ownership.enables_acls() && permit.is_err() {
+        let message = "Access Denied. ACLs can make objects public, so enabling them also \
+                       requires s3:PutBucketPolicy.";
+        return Err(S3Error::new(ErrorCode::AccessDenied, message));
+    }
+    Ok(())
+}
+
 pub(crate) async fn put_ownership(
     handler: &S3Handler,
     op: BucketTarget,
@@ -121,7 +140,11 @@ async fn put(
 ) -> Result<S3Response, S3Error> {
     req.bucket(&op.bucket)?;
     let (req, document) = req.read_document(handler).await?;
-    let command = command(&op, parse(&document)?);
+    let setting = parse(&document)?;
+    if let BucketSetting::Ownership(Some(ownership)) = setting {
+        authorize_ownership(&op, &req, ownership)?;
+    }
+    let command = command(&op, setting);
     configure(handler, &op, &req, command).await?;
     Ok(S3Response::empty(StatusCode::OK))
 }

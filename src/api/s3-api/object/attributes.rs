@@ -5,6 +5,7 @@ use http::header::LAST_MODIFIED;
 use s3_types::{GetObjectAttributes, ListedPart, ObjectAttributes, ObjectTarget, S3Error};
 use types::Etag;
 
+use crate::error::map_store_error;
 use crate::events::publish_read;
 use crate::handler::S3Handler;
 use crate::metadata::from_stored_checksum;
@@ -71,7 +72,7 @@ pub(crate) async fn get(
     Ok(with_version(response, versioned, header.version))
 }
 
-/// Handles `GetObjectAcl`, which always reports full control for the owner only.
+/// Handles `GetObjectAcl`. While ACLs are disabled, every object is private.
 pub(crate) async fn get_acl(
     handler: &S3Handler,
     op: &ObjectTarget,
@@ -79,21 +80,30 @@ pub(crate) async fn get_acl(
 ) -> Result<S3Response, S3Error> {
     let target = VersionTarget::new(&op.bucket, &op.key, op.version);
     let (found, versioned) = find(handler, req, target, "GET").await?;
-    let document = s3_types::access_control_policy(&handler.owner);
+    let is_public = found.metadata.is_public && req.bucket(&op.bucket)?.has_acls();
+    let document = s3_types::access_control_policy(is_public);
     let response = S3Response::xml(StatusCode::OK, document);
     Ok(with_version(response, versioned, found.header.version))
 }
 
-/// Handles `PutObjectAcl`. Accepts only the existing private ACL, and changes nothing.
+/// Handles `PutObjectAcl`.
 pub(crate) async fn put_acl(
     handler: &S3Handler,
     op: ObjectTarget,
     req: S3Request,
 ) -> Result<S3Response, S3Error> {
-    let (req, document) = req.read_document(handler).await?;
-    s3_types::parse_acl(&document, &handler.owner)?;
     let target = VersionTarget::new(&op.bucket, &op.key, op.version);
     let (found, versioned) = find(handler, &req, target, "PUT").await?;
+    if found.metadata.is_public != req.sets_public_acl {
+        let bucket = req.bucket(&op.bucket)?.id();
+        let _guard = handler.store.start_bucket_write(bucket);
+        handler.check_bucket_writable(&op.bucket, bucket)?;
+        let version = found.header.version;
+        let update = handler
+            .store
+            .set_public(bucket, &op.key, version, req.sets_public_acl);
+        update.await.map_err(|error| map_store_error(&error))?;
+    }
     let response = S3Response::empty(StatusCode::OK);
     Ok(with_version(response, versioned, found.header.version))
 }

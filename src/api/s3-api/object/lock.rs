@@ -223,7 +223,9 @@ pub(crate) async fn put(
             };
             store.set_retention(id, &op.key, version, change, Some(req.event_context()))
         }
-        Some(EarlyDocument::Tags(_)) | None => return Err(ErrorCode::InternalError.into()),
+        Some(EarlyDocument::Tags(_) | EarlyDocument::Acl(_)) | None => {
+            return Err(ErrorCode::InternalError.into());
+        }
     };
     match update.await {
         Ok(version) => Ok(with_version(

@@ -42,8 +42,8 @@ impl<'a> VersionTarget<'a> {
 #[derive(Debug)]
 pub(crate) struct Grant {
     permit: Permit,
-    /// The applicable policies, if the decision depends on the object's tags.
-    tag_policies: Option<PolicySet>,
+    /// The applicable policies, if the decision depends on the version's tags or ACL.
+    version_policies: Option<PolicySet>,
 }
 
 impl Grant {
@@ -51,21 +51,22 @@ impl Grant {
         self.permit.action()
     }
 
-    /// Repeats a tag-dependent decision for the version actually found, since the object or its
-    /// tags may have changed after authorization.
+    /// Repeats a decision that depends on tags or an ACL for the version actually found, which may
+    /// have changed after authorization.
     pub(crate) fn recheck_tags(
         &self,
         ctx: &RequestContext,
         version: Option<VersionId>,
         found: &StoredVersion,
     ) -> Result<(), S3Error> {
-        let Some(policy_set) = &self.tag_policies else {
+        let Some(policy_set) = &self.version_policies else {
             return Ok(());
         };
         let extra = version_conditions(version, &found.metadata.tags);
         let action = self.permit.action();
         let resource = self.permit.resource().clone();
-        ctx.authorize_with(policy_set, action, resource, &extra)
+        let policy_set = policy_set.with_object_acl(found.metadata.is_public);
+        ctx.authorize_with(&policy_set, action, resource, &extra)
             .map(drop)
     }
 }
@@ -127,10 +128,10 @@ pub(crate) async fn authorize_op(
         }
         (permit, _) => permit?,
     };
-    let tag_policies = None;
+    let version_policies = None;
     Ok(Some(Grant {
         permit,
-        tag_policies,
+        version_policies,
     }))
 }
 
@@ -379,7 +380,7 @@ async fn with_upload_keys(
     (!keys.is_empty()).then(|| ctx.with_keys(&keys))
 }
 
-/// Authorizes an action on an object version, looking up its tags if a policy depends on them.
+/// Authorizes an action on an object version, looking up its tags and ACL if they can decide.
 pub(crate) async fn authorize_version(
     handler: &S3Handler,
     ctx: &RequestContext,
@@ -390,7 +391,20 @@ pub(crate) async fn authorize_version(
     let (resource, policy_set, extra) =
         prepare_decision(handler, ctx, state, action, target).await?;
     let existing = state.buckets.get(target.bucket.as_str());
-    let permit = match ctx.authorize_with(&policy_set, action, resource.clone(), &extra) {
+    let decide = |set: &PolicySet| ctx.authorize_with(set, action, resource.clone(), &extra);
+    let by_policy = decide(&policy_set);
+    if by_policy.is_err()
+        && let Some(bucket) = existing.filter(|_| policy_set.acls.is_some())
+        && let Ok(permit) = decide(&policy_set.with_object_acl(true))
+        && let Some(found) = look_up(handler, bucket.id(), target.key, target.version).await?
+        && found.metadata.is_public
+    {
+        return Ok(Grant {
+            permit,
+            version_policies: Some(policy_set),
+        });
+    }
+    let permit = match by_policy {
         // `mc` requests the version ID that it has just seen. `s3:GetObject` suffices if that is
         // the current version.
         Err(error) if action == Action::GetObjectVersion => {
@@ -404,10 +418,10 @@ pub(crate) async fn authorize_version(
         }
         permit => permit?,
     };
-    let tag_policies = policy_set.uses_object_tags().then_some(policy_set);
+    let version_policies = policy_set.uses_object_tags().then_some(policy_set);
     Ok(Grant {
         permit,
-        tag_policies,
+        version_policies,
     })
 }
 

@@ -12,6 +12,7 @@ use s3_types::{
 use types::Timestamp;
 
 use crate::metadata::{KEY_ID_HEADER, SSE_HEADER};
+use crate::request::acl::canned_names;
 use crate::request::authorization::{new_tags, requested_lock, set_request_lock, set_request_tags};
 use crate::request::early_document::EarlyDocument;
 
@@ -39,8 +40,11 @@ pub(crate) fn describe(
     if request.keys.object.is_some() {
         context.set(&format!("s3:{SSE_HEADER}-customer-algorithm"), "AES256");
     }
-    if let Some(acl) = &request.explicit.canned_acl {
+    if let Some(acl) = canned_names(request, document).next() {
         context.set("s3:x-amz-acl", acl);
+    }
+    if let Some(grant) = &request.explicit.public_grant {
+        context.set("s3:x-amz-grant-read", grant);
     }
     if let (Op::CreateBucket(_), Some(ownership)) = (op, request.explicit.ownership) {
         context.set("s3:x-amz-object-ownership", ownership.as_str());
@@ -65,7 +69,7 @@ pub(crate) fn describe(
         Some(EarlyDocument::Tags(new)) => tags = Some(new),
         Some(EarlyDocument::Retention(retention)) => lock.retention = *retention,
         Some(EarlyDocument::LegalHold(is_on)) => lock.legal_hold = Some(*is_on),
-        None => {}
+        Some(EarlyDocument::Acl(_)) | None => {}
     }
     set_request_tags(context, tags.map(TagSet::pairs).unwrap_or_default());
     set_request_lock(context, lock, now);

@@ -13,7 +13,7 @@ const BODY_MAX: u64 = 64 << 10;
 
 type Parser = fn(&[u8]) -> Result<EarlyDocument, S3Error>;
 
-/// The parsed body of an operation that changes a version's metadata.
+/// The parsed body of an operation that changes a version's metadata or an ACL.
 pub(crate) enum EarlyDocument {
     /// The body of `PutObjectTagging`.
     Tags(TagSet),
@@ -21,6 +21,8 @@ pub(crate) enum EarlyDocument {
     Retention(Option<Retention>),
     /// The body of `PutObjectLegalHold`.
     LegalHold(bool),
+    /// Whether the body of `PutBucketAcl` or `PutObjectAcl` is public. `None` if it is empty.
+    Acl(Option<bool>),
 }
 
 impl EarlyDocument {
@@ -36,6 +38,10 @@ impl EarlyDocument {
             Op::PutObjectLegalHold(_) => {
                 |body| s3_types::parse_legal_hold(body).map(Self::LegalHold)
             }
+            Op::PutBucketAcl(_) | Op::PutObjectAcl(_) => |body| {
+                let body = Some(body).filter(|body| !body.trim_ascii().is_empty());
+                body.map(s3_types::parse_acl).transpose().map(Self::Acl)
+            },
             _ => return None,
         };
         Some(parser)

@@ -4,7 +4,7 @@ use admin_types::buckets::MIGRATION_BUCKET;
 use auth::{Action, Identity, Resource, VerifiedSignature};
 use cluster_state::{State, Versioning};
 use iam::RequestContext;
-use s3_types::{ErrorCode, Extension, Feature, ObjectOwnership, Op, Owner, Request, S3Error};
+use s3_types::{ErrorCode, Extension, Op, Owner, Request, S3Error};
 use types::{Timestamp, VersionId};
 
 /// Checks that an authorized request can be executed exactly as specified.
@@ -15,8 +15,6 @@ pub(super) fn check(
     signature: Option<&VerifiedSignature>,
     owner: &Owner,
 ) -> Result<(), S3Error> {
-    // First, because AWS's errors for disabled ACLs take precedence over `NotImplemented`.
-    check_acl(state, request)?;
     request.check_requirements(owner)?;
     check_extension_signed(request, signature)?;
     if matches!(request.extension, Some(Extension::Snowball(_))) {
@@ -106,49 +104,6 @@ fn check_foreign(state: &State, request: &Request) -> Result<(), S3Error> {
     }
     if foreign.is_check {
         Err(ErrorCode::ReplicationPermissionCheck.into())
-    } else {
-        Ok(())
-    }
-}
-
-/// Applies the bucket's object ownership and `BlockPublicAcls` to a request that sets an ACL.
-fn check_acl(state: &State, request: &Request) -> Result<(), S3Error> {
-    let acl = request.explicit.canned_acl.as_deref();
-    let grants_to_others = request.unsupported == Some(Feature::Acl)
-        || !matches!(
-            acl,
-            None | Some("private" | "bucket-owner-full-control" | "bucket-owner-read")
-        );
-    let enforced = Some(ObjectOwnership::BucketOwnerEnforced);
-    let needs_acls = match &request.op {
-        Op::CreateBucket(_) if grants_to_others && request.explicit.ownership == enforced => {
-            return Err(ErrorCode::InvalidBucketAclWithObjectOwnership.into());
-        }
-        Op::PutBucketAcl(_) | Op::PutObjectAcl(_) => true,
-        Op::PutObject(_) | Op::CopyObject(_) | Op::CreateMultipartUpload(_) if grants_to_others => {
-            true
-        }
-        _ => false,
-    };
-    let name = request.op.bucket().filter(|_| needs_acls);
-    let Some(bucket) = name.and_then(|name| state.buckets.get(name.as_str())) else {
-        return Ok(());
-    };
-    let is_public = matches!(
-        acl,
-        Some("public-read" | "public-read-write" | "authenticated-read")
-    );
-    if is_public
-        && bucket
-            .public_access_block
-            .is_some_and(|block| block.block_public_acls)
-    {
-        let message = "The ACL is public, and the bucket's public access block has BlockPublicAcls \
-                       on. Omit the ACL.";
-        return Err(S3Error::new(ErrorCode::AccessDenied, message));
-    }
-    if bucket.ownership == enforced {
-        Err(ErrorCode::AccessControlListNotSupported.into())
     } else {
         Ok(())
     }

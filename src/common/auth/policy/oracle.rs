@@ -45,6 +45,7 @@ fn parse(documents: &PolicyDocuments, bucket: &BucketName) -> Option<PolicySet> 
     };
     let parse_bucket = |policy: &Value| Policy::parse_for_bucket(&policy.to_string(), bucket).ok();
     Some(PolicySet {
+        acls: None,
         user: documents
             .user
             .iter()
@@ -103,7 +104,7 @@ fn decisions_match_reference_implementation() {
         let owner_only = PolicySet {
             user: Arc::clone(&policy_set.user),
             bucket: policy_set.bucket.clone(),
-            inline: None,
+            ..PolicySet::default()
         };
         for _ in 0..REQUESTS_PER_POLICY_SET {
             let request: TestRequest = rng.request();

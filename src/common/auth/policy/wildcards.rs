@@ -168,6 +168,7 @@ mod tests {
                 user: [allow(user)].into(),
                 bucket: Some(Arc::clone(&bucket)),
                 inline: Some(allow(inline)),
+                acls: None,
             };
             assert_grants(&policies, &[expected]);
         }

@@ -12,11 +12,14 @@ use crate::op::Op;
 use crate::parse::extension::{Extension, FORCE_DELETE_HEADER, ZIP_HEADER, misplaced_header};
 use crate::parse::foreign::{FOREIGN_HEADERS, REPLACE_LATER, VERSION_MTIME};
 use crate::parse::{RequestHead, SIGNER_PARAMETERS, is_presigned};
+use crate::xml::ALL_USERS;
+
+const GRANT_READ: &str = "x-amz-grant-read";
 
 /// An unsupported feature that a request needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Feature {
-    /// An ACL that grants access beyond the owner.
+    /// An ACL other than `private` and `public-read`.
     Acl,
     /// `x-amz-write-offset-bytes`.
     Append,
@@ -41,7 +44,7 @@ impl Feature {
         S3Error::not_implemented(match self {
             Self::Header(name) => return field("header", &name),
             Self::Parameter(name) => return field("query parameter", &name),
-            Self::Acl => "An ACL other than private",
+            Self::Acl => "An ACL other than private and public-read",
             Self::Append => "Appending to an object",
             Self::DeleteCondition => "A condition on time or size of a deletion",
             Self::Checksum => "The requested checksum algorithm",
@@ -59,8 +62,10 @@ impl Feature {
             return Ok(Some(Self::SubResource));
         }
         let headers = head.headers;
+        let is_public_read = public_grant(headers)?.is_some();
         if let Some(feature) = headers
             .keys()
+            .filter(|name| !(is_public_read && name.as_str() == GRANT_READ))
             .find_map(|name| Self::from_header(name.as_str()))
         {
             return Ok(Some(feature));
@@ -86,7 +91,7 @@ impl Feature {
                 return Ok(Some(Self::Parameter(name.to_owned())));
             }
         }
-        check_acl(headers, op)
+        Ok(None)
     }
 
     /// Returns the feature that a header requests regardless of its value.
@@ -224,33 +229,11 @@ fn has_unknown_subresource(head: &RequestHead<'_>, op: &Op) -> bool {
     affects_resource && pairs.any(|(name, value)| value.is_empty() && looks_like_subresource(name))
 }
 
-/// Checks the canned ACL header.
-///
-/// Everything has one owner, so `private` and `bucket-owner-full-control` are no-ops (S3 User
-/// Guide, "Controlling ownership of objects": bucket owner enforced).
-///
-/// Other canned ACLs are ignored when an object or bucket is created, and only policies control
-/// access. Applications configured for MinIO send `public-read` with every upload, and some with
-/// every request.
-fn check_acl(headers: &HeaderMap, op: &Op) -> Result<Option<Feature>, S3Error> {
-    match non_empty_header(headers, "x-amz-acl")?.as_deref() {
-        None | Some("private" | "bucket-owner-full-control") => {}
-        Some(
-            "public-read" | "public-read-write" | "authenticated-read" | "aws-exec-read"
-            | "bucket-owner-read" | "log-delivery-write",
-        ) => {
-            let sets_ownership = headers.contains_key("x-amz-object-ownership");
-            if sets_ownership || matches!(op, Op::PutObjectAcl(_) | Op::PutBucketAcl(_)) {
-                return Ok(Some(Feature::Acl));
-            }
-        }
-        Some(other) => {
-            return Err(S3Error::invalid_argument(
-                "x-amz-acl",
-                other,
-                "Invalid Argument",
-            ));
-        }
-    }
-    Ok(None)
+/// Returns the value of `x-amz-grant-read` if it is equivalent to the ACL `public-read`.
+pub(super) fn public_grant(headers: &HeaderMap) -> Result<Option<String>, S3Error> {
+    let names_all_users = |grant: &String| {
+        let uri = grant.strip_prefix("uri=");
+        uri.is_some_and(|uri| uri.trim_matches('"') == ALL_USERS)
+    };
+    Ok(non_empty_header(headers, GRANT_READ)?.filter(names_all_users))
 }

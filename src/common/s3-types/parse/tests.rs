@@ -200,15 +200,13 @@ fn detects_unsupported_features() {
         assert_eq!(put(&[(name, value)]), Some(feature.clone()), "{name}");
         assert_eq!(feature.into_error().code, ErrorCode::NotImplemented);
     }
-    let public = request("PUT", "/abc/k?acl", &[("x-amz-acl", "public-read")]);
-    assert_eq!(public.unwrap().unsupported, Some(Feature::Acl));
-    for acl in ["private", "bucket-owner-full-control", "public-read"] {
-        assert_eq!(put(&[("x-amz-acl", acl)]), None, "{acl}");
-    }
-    let invalid = [("x-amz-acl", "everyone")];
+    let all_users = format!("uri=\"{}\"", crate::xml::ALL_USERS);
+    let with_user = format!("{all_users}, id=1");
+    assert_eq!(put(&[("x-amz-grant-read", &all_users)]), None);
+    assert_eq!(put(&[("x-amz-grant-read", &with_user)]), Some(Feature::Acl));
     assert_eq!(
-        code("PUT", "/abc/k", &invalid),
-        Some(ErrorCode::InvalidArgument)
+        put(&[("x-amz-grant-write", &all_users)]),
+        Some(Feature::Acl)
     );
     let lock = [("x-amz-bucket-object-lock-enabled", "true")];
     assert_eq!(request("PUT", "/abc", &lock).unwrap().unsupported, None);
