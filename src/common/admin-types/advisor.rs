@@ -216,6 +216,11 @@ checks! {
         "Run `sarsen anonymous set private`, and use upload links or presigned URLs instead.";
     BucketPublicRead, "bucket-public-read", Notice,
         "If this is not intended, run `sarsen anonymous set private`.";
+    BucketPublicAcl, "bucket-public-acl", Notice,
+        "If this is not intended, disable ACLs with `sarsen ownership remove`.";
+    AclIgnored, "acl-ignored", Notice,
+        "To publish such uploads, enable ACLs with `sarsen ownership set`, or run `sarsen \
+         anonymous set download`.";
     WeakRootPassword, "weak-root-password", Warning,
         "Run `sarsen admin root rotate`.";
     SetupFailed, "setup-failed", Warning,

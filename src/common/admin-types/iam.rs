@@ -297,7 +297,7 @@ pub struct BucketDetails {
     pub quota: Option<BucketQuota>,
 }
 
-/// What a public bucket policy allows.
+/// What a bucket's policy, or else its ACLs, allow anonymous users.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "lowercase")]
@@ -306,6 +306,10 @@ pub enum PublicAccess {
     Read,
     /// Uploads, deletions or other changes.
     Write,
+    /// Listing, by the bucket's ACL, and reading the objects that have a public ACL.
+    List,
+    /// Only reading the objects that have a public ACL, if there are any.
+    Objects,
 }
 
 #[cfg(test)]

@@ -461,8 +461,21 @@ fn check_configuration(facts: &Facts, findings: &mut Findings) {
         let (check, condition) = match access {
             PublicAccess::Read => (Check::BucketPublicRead, "anonymous users can read"),
             PublicAccess::Write => (Check::BucketPublicWrite, "anonymous users can write"),
+            PublicAccess::List => (
+                Check::BucketPublicAcl,
+                "anonymous users can list, and objects can be public",
+            ),
+            PublicAccess::Objects => (Check::BucketPublicAcl, "objects can be public"),
         };
         findings.add_to_group(check, "bucket", bucket, condition);
+    }
+    for bucket in facts
+        .nodes
+        .values()
+        .flat_map(|node| &node.ignored_acl_buckets)
+    {
+        let condition = "clients send the ACL public-read, but ACLs are disabled";
+        findings.add_to_group(Check::AclIgnored, "bucket", bucket, condition);
     }
     if let Some(warning) = &facts.weak_password {
         findings.add(Check::WeakRootPassword, "", warning);

@@ -76,6 +76,8 @@ pub struct NodeFacts {
     pub has_root_mismatch: bool,
     /// Whether its setup file is not applied. The error is left out, because it can name users.
     pub has_setup_failed: bool,
+    /// The buckets with ACLs disabled for which it has recently received `public-read`.
+    pub ignored_acl_buckets: Vec<String>,
 }
 
 /// The buckets whose replication is not current.
@@ -164,6 +166,9 @@ impl LocalNode {
                 has_secret_on_drives: self.topology.has_shares.load(Ordering::Relaxed)
                     || matches!(self.topology.secret_location, SecretLocation::Shares),
                 has_setup_failed,
+                ignored_acl_buckets: self
+                    .ignored_acls
+                    .buckets(&self.cluster_state.view(), self.cluster_state.now()),
                 has_root_mismatch: mismatch_reason(self, &self.cluster_state.view()).is_some(),
             }
         })

@@ -46,7 +46,13 @@ pub async fn describe_account(
                 BucketAccess { read, write },
                 ctx.requester
                     .unrestricted_policy(&ctx.state, &name)
-                    .and_then(|policy| public_access(&policy)),
+                    .and_then(|policy| public_access(&policy))
+                    .or_else(|| {
+                        ctx.requester
+                            .guardrails()
+                            .effective_acls(bucket)
+                            .map(acl_access)
+                    }),
             )
         })
     };
@@ -71,6 +77,15 @@ pub fn public_access(policy: &auth::Policy) -> Option<PublicAccess> {
         Some(PublicAccess::Write)
     } else {
         policy.is_public().then_some(PublicAccess::Read)
+    }
+}
+
+/// Returns what the effective ACLs of a bucket allow anonymous users.
+pub fn acl_access(acls: auth::PublicAcls) -> PublicAccess {
+    if acls.bucket {
+        PublicAccess::List
+    } else {
+        PublicAccess::Objects
     }
 }
 

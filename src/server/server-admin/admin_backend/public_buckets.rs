@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use admin_api::public_access;
+use admin_api::{acl_access, public_access};
 use admin_types::iam::PublicAccess;
 use auth::Policy;
 use cluster_state::{Bucket, ChangeToken, State};
@@ -39,6 +39,12 @@ impl PublicBucketCache {
             self.0.insert(bucket.id(), (token, access));
             Some((name.as_str().to_owned(), access?))
         });
-        public.collect()
+        let by_acl = state.buckets.iter().filter_map(|(name, bucket)| {
+            Some((
+                name.to_owned(),
+                acl_access(guardrails.effective_acls(bucket)?),
+            ))
+        });
+        public.chain(by_acl).collect()
     }
 }

@@ -265,6 +265,12 @@ const CASES: &[Case] = &[
     (Check::BucketPublicRead, |facts| {
         facts.publish("bucket", PublicAccess::Read)
     }),
+    (Check::BucketPublicAcl, |facts| {
+        facts.publish("bucket", PublicAccess::Objects)
+    }),
+    (Check::AclIgnored, |facts| {
+        facts.node().ignored_acl_buckets.push("bucket".into())
+    }),
     (Check::WeakRootPassword, |facts| {
         facts.weak_password = Some("short".into())
     }),

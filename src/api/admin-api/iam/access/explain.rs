@@ -65,9 +65,10 @@ pub(super) async fn explain(ctx: &AdminContext) -> Result<Explanation, S3Error> 
         statement.failed_conditions.truncate(remaining);
         remaining -= statement.failed_conditions.len();
     }
+    let mut summary = summarize_acls(&mut simulator, &request, allowed)
+        .unwrap_or_else(|| summarize(reason, request.action, &statements));
     let owner = simulator.owner.as_ref();
     let user = owner.map_or("", |owner| owner.user().unwrap_or(ctx.root_access_key()));
-    let mut summary = summarize(reason, request.action, &statements);
     if !allowed && reason != DecisionReason::ExplicitDeny && request.action.is_privileged() {
         summary = format!("{summary} {}", request.action.privilege_hint());
     } else if !allowed && owner.is_none() && ctx.requester.guardrails().blocks_public_access {
@@ -286,6 +287,30 @@ fn add_details(
         failed_conditions: failed.collect(),
         ..result
     }
+}
+
+/// Returns the summary of a request that an ACL decides. Changes the simulator's ACLs.
+///
+/// The object is not looked up, because the caller may not be allowed to see it.
+fn summarize_acls(
+    simulator: &mut AccessSimulator,
+    request: &SimulatedRequest,
+    allowed: bool,
+) -> Option<String> {
+    let mut acls = simulator.acls.take()?;
+    if allowed {
+        let summary = "Allowed by the bucket's public-read ACL.";
+        return (!request.is_allowed(simulator)).then(|| summary.to_owned());
+    }
+    acls.object = true;
+    simulator.acls = Some(acls);
+    request.is_allowed(simulator).then(|| {
+        format!(
+            "Denied unless the object's ACL is public-read: no statement allows {} for this \
+             request. `sarsen acl get` shows the ACL.",
+            request.action.as_str()
+        )
+    })
 }
 
 fn summarize(reason: DecisionReason, action: Action, statements: &[StatementResult]) -> String {
