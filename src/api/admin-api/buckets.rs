@@ -39,10 +39,11 @@ const CORS: &str = "cors.xml";
 const WEBSITE: &str = "website.xml";
 const PUBLIC_ACCESS_BLOCK: &str = "public-access-block.xml";
 const OWNERSHIP: &str = "ownership-controls.xml";
+const ACL: &str = "acl.xml";
 const NOTIFICATION: &str = "notification.xml";
 const REMOTE_TARGETS: &str = "bucket-targets.json";
 /// Every file that MinIO or Sarsen exports, with its key in the import report.
-const REPORT_KEYS: [(&str, &str); 14] = [
+const REPORT_KEYS: [(&str, &str); 15] = [
     (POLICY, "policy"),
     (TAGS, "tagging"),
     (VERSIONING, "versioning"),
@@ -55,6 +56,7 @@ const REPORT_KEYS: [(&str, &str); 14] = [
     (WEBSITE, "website"),
     (PUBLIC_ACCESS_BLOCK, "publicAccessBlock"),
     (OWNERSHIP, "ownershipControls"),
+    (ACL, "acl"),
     ("replication.xml", "replication"),
     (REMOTE_TARGETS, "remoteTargets"),
 ];
@@ -94,6 +96,8 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
     let ownership = bucket
         .ownership
         .map(|ownership| (OWNERSHIP, s3_types::ownership_controls(ownership)));
+    let acl = (bucket.public_acl && bucket.has_acls())
+        .then(|| (ACL, s3_types::access_control_policy(true)));
     let tags = TagSet::new(bucket.tags.clone(), TagTarget::Bucket)?;
     let tags = (!tags.is_empty()).then(|| (TAGS, s3_types::tagging(&tags)));
     let policy = bucket.policy.clone().map(|policy| (POLICY, policy));
@@ -111,7 +115,7 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
     let website = bucket.website.as_ref();
     let website = website.map(|website| (WEBSITE, s3_types::website_configuration(website)));
     let all = [
-        events, versioning, lock, cors, block, ownership, tags, policy, encryption, lifecycle,
+        events, versioning, lock, cors, block, ownership, acl, tags, policy, encryption, lifecycle,
         quota, website,
     ];
     Ok(all.into_iter().flatten().collect())
@@ -124,9 +128,10 @@ pub(crate) async fn import(
 ) -> Result<AdminResponse, S3Error> {
     let mut report: BTreeMap<String, BucketImportResult> = BTreeMap::new();
     let mut ids: BTreeMap<String, BucketId> = BTreeMap::new();
-    // Lifecycle rules come last: until versioning is enabled, they delete permanently.
+    // Lifecycle rules come last: until versioning is enabled, they delete permanently. The ACL
+    // follows the ownership that enables it.
     let mut files: Vec<_> = unpack(&ctx.body)?.into_iter().collect();
-    files.sort_by_key(|(path, _)| path.ends_with(LIFECYCLE));
+    files.sort_by_key(|(path, _)| (path.ends_with(LIFECYCLE), path.ends_with(ACL)));
     for (path, file) in files {
         let Some((name, setting)) = path.split_once('/') else {
             continue;
@@ -342,6 +347,21 @@ fn notification_setting(
     Ok(BucketSetting::notification(rules))
 }
 
+/// Parses a bucket's ACL. A public one requires that ACLs are enabled and not blocked.
+fn acl_setting(name: &str, file: &[u8], ctx: &AdminContext) -> Result<BucketSetting, S3Error> {
+    let is_public = s3_types::parse_acl(file)?;
+    if is_public {
+        ctx.requester
+            .guardrails()
+            .check_public_acl(ctx.state.buckets.get(name))?;
+        let imported = ctx.cluster_state.view();
+        if !imported.buckets.get(name).is_some_and(Bucket::has_acls) {
+            return Err(ErrorCode::AccessControlListNotSupported.into());
+        }
+    }
+    Ok(BucketSetting::PublicAcl(is_public))
+}
+
 async fn import_setting(
     name: &str,
     id: BucketId,
@@ -363,6 +383,7 @@ async fn import_setting(
         WEBSITE => Action::PutBucketWebsite,
         PUBLIC_ACCESS_BLOCK => Action::PutBucketPublicAccessBlock,
         OWNERSHIP => Action::PutBucketOwnershipControls,
+        ACL => Action::PutBucketAcl,
         _ => return Err(unknown()),
     };
     check_not_denied(action, name, ctx)?;
@@ -408,9 +429,14 @@ async fn import_setting(
         PUBLIC_ACCESS_BLOCK => set(BucketSetting::PublicAccessBlock(Some(
             s3_types::parse_public_access_block(file)?,
         ))),
-        OWNERSHIP => set(BucketSetting::Ownership(Some(
-            s3_types::parse_ownership_controls(file)?,
-        ))),
+        OWNERSHIP => {
+            let ownership = s3_types::parse_ownership_controls(file)?;
+            if ownership.enables_acls() {
+                check_not_denied(Action::PutBucketPolicy, name, ctx)?;
+            }
+            set(BucketSetting::Ownership(Some(ownership)))
+        }
+        ACL => set(acl_setting(name, file, ctx)?),
         OBJECT_LOCK => prepare_object_lock(name, id, file, ctx).await?,
         QUOTA => quota::to_command(bucket, &quota::parse(file)?),
         _ => return Err(unknown()),
