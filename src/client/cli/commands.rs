@@ -1,5 +1,6 @@
 //! Command-line definition and dispatch. Commands and flags follow MinIO's `mc`.
 
+mod acl;
 mod admin;
 mod alias;
 mod anonymous;
@@ -202,9 +203,12 @@ pub(crate) enum Command {
     /// Manage a bucket's public access block.
     #[command(subcommand)]
     PublicAccess(bucket_access::PublicAccessCommand),
-    /// Manage a bucket's object ownership, which can disable ACLs.
+    /// Manage a bucket's object ownership, which enables or disables ACLs.
     #[command(subcommand)]
     Ownership(bucket_access::OwnershipCommand),
+    /// Manage the ACLs of buckets and objects.
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
     /// Manage default bucket encryption.
     #[command(subcommand)]
     Encrypt(encrypt::EncryptCommand),
@@ -337,6 +341,7 @@ impl Command {
             Self::Website(subcommand) => subcommand.run(&session).await,
             Self::Cors(subcommand) => subcommand.run(&session).await,
             Self::PublicAccess(subcommand) => subcommand.run(&session).await,
+            Self::Acl(subcommand) => subcommand.run(&session).await,
             Self::Ownership(subcommand) => subcommand.run(&session).await,
             Self::Encrypt(subcommand) => subcommand.run(&session).await,
             Self::Ilm(subcommand) => subcommand.run(&session).await,

@@ -74,7 +74,7 @@ pub(crate) enum OwnershipCommand {
     Set {
         #[command(flatten)]
         bucket: BucketPath,
-        /// BucketOwnerEnforced rejects requests that set an ACL.
+        /// BucketOwnerEnforced rejects requests that set an ACL. The other values enable ACLs.
         #[arg(ignore_case = true)]
         ownership: OwnershipArg,
     },
