@@ -138,6 +138,7 @@ ADMIN = [
     ("GET", "whoami", "", "any GetUser"),
     ("POST", "access/check", "", "any GetUser"),
     ("GET", "access/actions", "", "any GetUser"),
+    ("GET", "access/hints", "", "any GetUser"),
     ("POST", "access/explain", "", "any GetUser"),
     ("POST", "validate-policy", "", "any GetUser"),
     ("GET", "access/bucket", "bucket=none", "ListUsers +GetUser +GetPolicy"),

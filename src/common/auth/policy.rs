@@ -10,6 +10,7 @@ mod condition;
 mod context;
 mod document;
 mod foreign;
+mod hints;
 mod index;
 mod keys;
 mod network;

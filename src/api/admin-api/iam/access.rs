@@ -2,6 +2,7 @@
 
 mod caller;
 mod explain;
+mod hints;
 mod locations;
 
 use admin_types::access::{AccessCheck, AccessCheckRequest, AccessCheckResponse, PolicyValidation};
@@ -28,6 +29,8 @@ pub(crate) enum AccessOp {
     DescribeCaller,
     Check,
     ListActions,
+    /// Lists the actions to offer in a bucket and one of its folders.
+    ListHints(Option<BucketName>, String),
     Explain,
     /// Validates a policy of this bucket, or else an identity policy.
     ValidatePolicy(Option<BucketName>),
@@ -45,6 +48,10 @@ impl AccessOp {
             ("GET", "whoami") => Self::DescribeCaller,
             ("POST", "access/check") => Self::Check,
             ("GET", "access/actions") => Self::ListActions,
+            ("GET", "access/hints") => Self::ListHints(
+                bucket.map(parse_bucket).transpose()?,
+                query.value("prefix").unwrap_or_default().to_owned(),
+            ),
             ("POST", "access/explain") => Self::Explain,
             ("GET", "access/bucket") => {
                 Self::ListBucketAccess(parse_bucket(bucket.unwrap_or_default())?)
@@ -67,6 +74,9 @@ impl AccessOp {
             Self::ListActions => json_response(&Vec::from_iter(
                 Action::ALL.iter().map(|action| action.as_str()),
             )),
+            Self::ListHints(bucket, folder) => {
+                json_response(&hints::list(bucket.as_ref(), &folder, ctx).await?)
+            }
             Self::Explain => json_response(&explain::explain(ctx).await?),
             Self::ValidatePolicy(bucket) => json_response(&validate(bucket.as_ref(), ctx)),
             Self::ListBucketAccess(bucket) => {

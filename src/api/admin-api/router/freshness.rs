@@ -40,6 +40,7 @@ fn works_without_quorum(parts: &Parts) -> bool {
         Method::GET => &[
             "access/actions",
             "access/bucket",
+            "access/hints",
             "accountinfo",
             "advisor",
             "datausageinfo",

@@ -127,6 +127,13 @@ impl Pattern {
         matches!(&self.pieces[..], [Piece::Text(text), Piece::Any] if text == prefix)
     }
 
+    /// Returns whether the pattern has `*` or `?` as a wildcard.
+    pub(super) fn has_wildcard(&self) -> bool {
+        self.pieces
+            .iter()
+            .any(|piece| matches!(piece, Piece::Any | Piece::One))
+    }
+
     /// Returns whether the pattern has neither wildcards nor variables.
     pub(super) fn is_literal(&self) -> bool {
         self.pieces

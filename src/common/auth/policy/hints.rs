@@ -1,0 +1,98 @@
+//! Estimates what a policy allows before the details of a request are known.
+//!
+//! The results err towards allowing. They select the controls of a user interface, and must never
+//! authorize a request.
+
+use super::context::ConditionValues;
+use super::{AccessRequest, Effect, Policy, S3_ARN_PREFIX};
+use crate::action::Action;
+use crate::permit::Resource;
+
+impl Policy {
+    /// Returns the names directly in `parent` on which an Allow may grant `action`, whatever its
+    /// conditions. `parent` is `BUCKET/FOLDER/`, or empty for buckets. A name may end with `*`.
+    pub fn grantable_names(
+        &self,
+        user: Option<&str>,
+        action: Action,
+        parent: &str,
+        context: &ConditionValues,
+    ) -> Vec<String> {
+        let parent = format!("{S3_ARN_PREFIX}{parent}");
+        let mut names = Vec::new();
+        context.begin_decision();
+        let allows = self.statements.iter().filter(|statement| {
+            statement.effect == Effect::Allow
+                && statement.actions.contains(action)
+                && statement.matches_principal(user)
+        });
+        for statement in allows {
+            if statement.resources.negated {
+                names.push("*".to_owned());
+            }
+            for pattern in &statement.resources.items {
+                let Some(mut start) = pattern.expand_prefix(context) else {
+                    continue;
+                };
+                if pattern.has_wildcard() {
+                    if parent.starts_with(&start) {
+                        start.clone_from(&parent);
+                    }
+                    start.push('*');
+                }
+                let name = start.strip_prefix(&parent);
+                let name = name.filter(|name| !name.is_empty() && !name.contains('/'));
+                names.extend(name.map(str::to_owned));
+            }
+        }
+        names
+    }
+
+    /// Returns whether a Deny without conditions or `NotResource` applies to a request.
+    pub fn always_denies(
+        &self,
+        user: Option<&str>,
+        action: Action,
+        resource: &Resource,
+        context: &ConditionValues,
+    ) -> bool {
+        let request = AccessRequest::new(user, action, resource, context);
+        context.begin_decision();
+        self.statements.iter().any(|statement| {
+            statement.effect == Effect::Deny
+                && statement.actions.contains(action)
+                && statement.conditions.is_empty()
+                && !statement.resources.negated
+                && statement.applies_to(self.kind, &request)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_those_directly_in_the_parent() {
+        for (resource, parent, expected) in [
+            ("*", "photos/2026/", "*"),
+            ("photos/*.jpg", "photos/2026/", "*"),
+            ("photos/ann-*", "photos/", "ann-*"),
+            ("photos/index", "photos/", "index"),
+            ("photos/ann/*", "photos/", ""),
+            ("photos/ann/*", "photos/bob/", ""),
+            ("photos", "photos/", ""),
+            ("team-*", "", "team-*"),
+            ("photos/*", "", ""),
+        ] {
+            let text = format!(
+                r#"{{"Version": "2012-10-17", "Statement": [{{"Effect": "Allow",
+                "Action": "s3:*", "Resource": "arn:aws:s3:::{resource}"}}]}}"#
+            );
+            let policy = Policy::parse_for_identity(&text).unwrap();
+            let context = ConditionValues::default();
+            let names = policy.grantable_names(Some("ann"), Action::PutObject, parent, &context);
+            assert_eq!(names.concat(), expected, "{resource} in {parent}");
+        }
+    }
+}
