@@ -289,6 +289,12 @@ pub struct BucketDetails {
     pub versioning: bool,
     /// Whether versioning is suspended.
     pub versioning_suspended: bool,
+    /// Whether object lock is enabled.
+    pub locking: bool,
+    /// Whether a replication rule is enabled.
+    pub replication: bool,
+    /// Whether a lifecycle rule is enabled. Not in MinIO.
+    pub lifecycle: bool,
     /// What the bucket policy allows anonymous users, if anything. Not in MinIO.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public: Option<PublicAccess>,

@@ -103,6 +103,14 @@ fn account_bucket(
         details: BucketDetails {
             versioning: bucket.versioning == Versioning::Enabled,
             versioning_suspended: bucket.versioning == Versioning::Suspended,
+            locking: bucket.object_lock.is_some(),
+            replication: bucket.replication.as_ref().is_some_and(|replication| {
+                replication.rules.iter().any(|active| active.rule.enabled)
+            }),
+            lifecycle: bucket
+                .lifecycle
+                .as_ref()
+                .is_some_and(|rules| rules.iter().any(|rule| rule.enabled)),
             public,
             quota: BucketQuota::from_limits(bucket.quota, bucket.object_quota),
         },
