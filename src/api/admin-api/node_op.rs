@@ -26,7 +26,7 @@ use crate::node_op::events::BacklogOp;
 use crate::node_op::heal::{HealOp, parse_heal};
 use crate::node_op::monitoring::{FaultMapRequest, HistoryRequest};
 use crate::node_op::update::{RolloutOptions, ServiceReply, UpdateOp, parse_options};
-use crate::request::{parse_bucket, split_names};
+use crate::request::{invalid_argument, parse_bucket, split_names};
 
 /// Parses a restart, stop, freeze or unfreeze request.
 fn parse_service(query: &Query) -> Result<NodeOp, S3Error> {
@@ -47,7 +47,9 @@ fn parse_service(query: &Query) -> Result<NodeOp, S3Error> {
 
 fn parse_dry_run(bucket: &str, query: &Query) -> Result<NodeOp, S3Error> {
     let marker = query.value("marker").map(str::to_owned);
-    Ok(NodeOp::DryRunLifecycle(parse_bucket(bucket)?, marker))
+    let days = query.value("days-ahead").unwrap_or("0").parse::<u32>();
+    let days = days.map_err(|_| invalid_argument("days-ahead must be a number of days."))?;
+    Ok(NodeOp::DryRunLifecycle(parse_bucket(bucket)?, marker, days))
 }
 
 /// An operation that needs the running node, with its parsed query parameters.
@@ -68,8 +70,8 @@ pub enum NodeOp {
         /// Whether to include the usage.
         with_usage: bool,
     },
-    /// Evaluates the lifecycle rules in the body, from a marker on.
-    DryRunLifecycle(BucketName, Option<String>),
+    /// Evaluates the lifecycle rules in the body, from a marker on, a number of days from now.
+    DryRunLifecycle(BucketName, Option<String>, u32),
     /// Returns the notification targets, or those that this bucket may use.
     EventStatus(Option<String>),
     /// Manages undelivered events.
@@ -248,7 +250,7 @@ impl NodeOp {
     pub(crate) fn bucket(&self) -> Option<BucketName> {
         match self {
             Self::GetQuota { name, .. } => BucketName::parse(name).ok(),
-            Self::DryRunLifecycle(name, _) => Some(name.clone()),
+            Self::DryRunLifecycle(name, ..) => Some(name.clone()),
             _ => None,
         }
     }

@@ -47,6 +47,16 @@ pub struct Clock {
     pub day: DayLength,
 }
 
+impl Clock {
+    /// Returns the clock as it will be in `days` days.
+    #[must_use]
+    pub fn after_days(self, days: u32) -> Self {
+        let millis = self.day.millis * u64::from(days);
+        let now = Timestamp::from_millis(self.now.as_millis().saturating_add(millis));
+        Self { now, ..self }
+    }
+}
+
 /// A bucket's versioning, which determines the effect of expiring a current version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Versioning {

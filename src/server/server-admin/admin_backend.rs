@@ -246,8 +246,8 @@ async fn dispatch(
         NodeOp::GetQuota { name, with_usage } => {
             info::bucket_quota(&name, with_usage, admin, ctx).await
         }
-        NodeOp::DryRunLifecycle(bucket, marker) => {
-            lifecycle_preview::dry_run(bucket, marker, admin, ctx).await
+        NodeOp::DryRunLifecycle(bucket, marker, days_ahead) => {
+            lifecycle_preview::dry_run(bucket, marker, days_ahead, admin, ctx).await
         }
         NodeOp::EventStatus(bucket) => events::status(bucket, admin, ctx).await,
         NodeOp::EventBacklog(op) => events::manage_backlog(op, admin, ctx).await,

@@ -20,13 +20,14 @@ use super::ClusterAdmin;
 /// admin requests.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Reports what the rules in the request body would change, from `marker` on.
+/// Reports what the rules in the request body would change in `days_ahead` days, from `marker` on.
 ///
 /// The report names keys, so the caller must also be allowed to list what the rules cover. A
 /// tag filter reveals tags, and so needs the permission to read them.
 pub(super) async fn dry_run(
     name: BucketName,
     marker: Option<String>,
+    days_ahead: u32,
     admin: &ClusterAdmin,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
@@ -70,7 +71,8 @@ pub(super) async fn dry_run(
         clock: store
             .expirer()
             .clock()
-            .ok_or(ErrorCode::ServiceUnavailable)?,
+            .ok_or(ErrorCode::ServiceUnavailable)?
+            .after_days(days_ahead),
         set: None,
         position: position.ok_or(ErrorCode::XMinioAdminInvalidArgument)?,
     };
