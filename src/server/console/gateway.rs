@@ -2,6 +2,7 @@
 
 use admin_api::encode_form;
 use auth::url_decode;
+use http::header::CACHE_CONTROL;
 use http::{HeaderMap, Method};
 use iam::IncomingBody;
 
@@ -14,9 +15,10 @@ use crate::session::{Session, SignInMethod, throttle_password};
 
 /// Carries the percent-encoded password for an operation that a session may not perform.
 const PASSWORD_HEADER: &str = "x-sarsen-password";
+/// Carries the `Cache-Control` to store. Browsers add their own to conditional requests.
+const CACHE_CONTROL_HEADER: &str = "x-sarsen-cache-control";
 /// Name prefixes of the forwarded request headers. Signing replaces those of the signature.
-const REQUEST_HEADERS: [&str; 7] = [
-    "cache-control",
+const REQUEST_HEADERS: [&str; 6] = [
     "content-",
     "expires",
     "if-",
@@ -132,6 +134,9 @@ async fn forward(
 ) -> Result<ConsoleResponse, Error> {
     request.method = ctx.head.method.clone();
     request.headers = select_headers(&ctx.head.headers, &REQUEST_HEADERS);
+    if let Some(value) = ctx.head.headers.get(CACHE_CONTROL_HEADER) {
+        request.headers.insert(CACHE_CONTROL, value.clone());
+    }
     let mut response = client.send(request).await?;
     let mut headers = select_headers(response.headers(), &RESPONSE_HEADERS);
     let operation = request_info(&response).and_then(|info| info.operation);

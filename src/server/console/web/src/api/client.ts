@@ -181,7 +181,8 @@ export async function s3(method: string, options: S3Request = {}): Promise<S3Res
   const xhr = new XMLHttpRequest();
   xhr.open(method, gatewayUrl(link, "s3", { bucket, key, versionId, ...query }));
   for (const [name, value] of Object.entries({ ...CSRF_HEADER, ...options.headers })) {
-    xhr.setRequestHeader(name, value);
+    // The gateway drops `Cache-Control`, because browsers set it themselves.
+    xhr.setRequestHeader(name.replace(/^cache-control$/i, "x-sarsen-$&"), value);
   }
   if (onProgress) xhr.upload.onprogress = (event) => onProgress(event.loaded);
   const abort = () => xhr.abort();
