@@ -1,5 +1,6 @@
 //! The context passed to admin route handlers. It holds the proof of authorization.
 
+mod changes;
 pub(crate) mod delegation;
 pub(crate) mod deployment;
 pub(crate) mod read_only;
@@ -13,7 +14,7 @@ use auth::{
 };
 use bytes::Bytes;
 use cluster_state::{ClusterState, Command, IdentityChange, IndexKey, ServiceAccount, State};
-use iam::RequestContext;
+use iam::{RequestContext, RequestedChanges};
 use kms::Keyring;
 use notify::Notifier;
 use replication::Replicator;
@@ -56,6 +57,8 @@ pub struct AdminContext {
     pub(crate) is_console: bool,
     /// The request body.
     pub body: Bytes,
+    /// What the request has proposed, for the logs.
+    pub(crate) changes: RequestedChanges,
     /// The admin request slot, which the handler holds until the response starts.
     pub(crate) slot: Weak<admission::Permit>,
 }
@@ -189,6 +192,10 @@ impl AdminContext {
     /// Commits a command and waits until every live node has applied it.
     pub async fn propose(&self, command: Command) -> Result<(), S3Error> {
         read_only::check_writable(&command, self)?;
+        // Recorded first, because the command can commit after the client has disconnected.
+        if let Some(change) = changes::describe(&command, &self.state) {
+            self.changes.record(&change);
+        }
         let principal = self.requester.principal(&self.state);
         let result = self.cluster_state.propose_as(principal, command).await;
         result.map(drop).map_err(|error| map_propose_error(&error))

@@ -144,6 +144,7 @@ impl AdminHandler {
         // Authorize again: access may have been revoked while the client delayed the body.
         let identified = self.authenticate_locally(parts, now).await?;
         let (requester, permit) = admit(&identified)?;
+        let changes = served.changes.get_or_insert_default().clone();
         RequestInfoCell::publish(parts, served);
         let secret = self.iam.secret(&identified);
         let secret = secret.ok_or(ErrorCode::AccessDenied)?;
@@ -163,6 +164,7 @@ impl AdminHandler {
             secret,
             is_console,
             body,
+            changes: changes.clone(),
             slot: slot.as_ref().map_or_else(Weak::new, Arc::downgrade),
         };
         let access_key = ctx.access_key().to_owned();
@@ -195,7 +197,9 @@ impl AdminHandler {
                 user,
                 access_key,
                 action,
-                query,
+                route = path,
+                query = (!query.is_empty()).then_some(query),
+                changes = changes.summary().as_deref(),
                 error,
                 "admin API change requested"
             );

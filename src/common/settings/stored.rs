@@ -267,6 +267,31 @@ impl Settings {
         lines.collect()
     }
 
+    /// Returns a line for each section that differs from `old`, with its changed keys. A key that
+    /// was reset has no value. Secrets are redacted, and so are URLs, whose path may be a token.
+    pub fn describe_changes(&self, old: &Self) -> Vec<String> {
+        let sections: BTreeSet<&Section> = self.0.keys().chain(old.0.keys()).collect();
+        let mut lines = Vec::new();
+        for section in sections {
+            let mut changed = Vec::new();
+            for key in section.subsystem.runtime_keys() {
+                let after = self.section(section).and_then(|values| values.get(key));
+                if after != old.section(section).and_then(|values| values.get(key)) {
+                    let value = match after {
+                        Some(_) if key.may_be_secret() => REDACTED,
+                        Some(value) => value.as_str(),
+                        None => "",
+                    };
+                    changed.push((key.name, value));
+                }
+            }
+            if !changed.is_empty() {
+                lines.push(format_line(section, changed.into_iter()));
+            }
+        }
+        lines
+    }
+
     /// Returns the value of a setting without targets, if a valid one is stored.
     pub fn get<T>(&self, setting: &Setting<T>) -> Option<T> {
         setting.parse(self.to_env().get(&setting.variable())?)
@@ -405,6 +430,21 @@ mod tests {
 
     fn error_message(result: Result<impl Sized, ConfigError>) -> String {
         result.err().unwrap().to_string()
+    }
+
+    #[test]
+    fn changes_omit_secrets_urls_and_unchanged_keys() {
+        let old =
+            Settings::parse("api requests_max=1 requests_deadline=5s\nsite region=eu").unwrap();
+        let mut new = Settings::parse("api requests_max=2 requests_deadline=5s").unwrap();
+        new.set("audit_webhook:a endpoint=http://host/token auth_token=secret")
+            .unwrap();
+        let expected = [
+            "api requests_max=2",
+            "audit_webhook:a endpoint=*redacted* auth_token=*redacted*",
+            "site region=",
+        ];
+        assert_eq!(new.describe_changes(&old), expected);
     }
 
     #[test]

@@ -37,6 +37,8 @@ pub struct RequestInfo {
     pub error_code: Option<&'static str>,
     /// The objects listed in the request body.
     pub objects: Option<RequestObjects>,
+    /// The changes that an admin request has proposed.
+    pub changes: Option<RequestedChanges>,
     /// The claimed name if authentication failed; empty if the client gave none.
     pub failed_login: Option<String>,
 }
@@ -54,6 +56,38 @@ impl RequestInfo {
         let Some(error) = failure else { return };
         self.error_code = Some(error.code.as_str());
         self.record_auth_failure(error, claimed_key(&head.headers, &head.uri));
+    }
+}
+
+/// Descriptions of the changes that one request proposes. Clones share them.
+#[derive(Clone, Default)]
+pub struct RequestedChanges(Arc<Mutex<String>>);
+
+impl RequestedChanges {
+    /// The length in bytes at which the summary is cut off. An import makes thousands of changes.
+    const LEN_MAX: usize = 4096;
+
+    /// Adds a description, which must not contain a secret.
+    pub fn record(&self, change: &str) {
+        let mut text = self.0.lock();
+        let separator = if text.is_empty() { "" } else { "; " };
+        for character in separator.chars().chain(change.chars()) {
+            if text.len() >= Self::LEN_MAX {
+                break;
+            }
+            text.push(character);
+        }
+    }
+
+    /// Returns the descriptions, if there are any. A summary that was cut off ends with `...`.
+    pub fn summary(&self) -> Option<String> {
+        let text = self.0.lock();
+        let end = if text.len() < Self::LEN_MAX {
+            ""
+        } else {
+            "..."
+        };
+        (!text.is_empty()).then(|| format!("{}{end}", *text))
     }
 }
 

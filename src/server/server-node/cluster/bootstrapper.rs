@@ -384,7 +384,15 @@ impl Bootstrapper {
                     voters.contains(node) && !has_responded(node)
                 });
                 let responding = voters.iter().filter(|node| has_responded(node)).count();
-                tracing::info!(responding, needed, unreachable, "waiting for more nodes");
+                if responding < needed {
+                    tracing::info!(responding, needed, unreachable, "waiting for more nodes");
+                } else {
+                    tracing::info!(
+                        responding,
+                        unreachable,
+                        "waiting for the responding nodes to agree on a deployment"
+                    );
+                }
             }
             let jitter = u64::from_be_bytes(random()?) % BACKOFF_JITTER_MS;
             sleep(Duration::from_millis(BACKOFF_MIN_MS + jitter)).await;

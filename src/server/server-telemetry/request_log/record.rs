@@ -237,6 +237,9 @@ impl RequestRecord {
             json!({ "accessKey": session.access_key, "parent": parent, "exp": session.expires_ms / 1000 })
         });
         let id = self.response_headers.get(iam::REQUEST_ID);
+        let changes = self.outcome.changes.as_ref();
+        let changes = changes.and_then(iam::RequestedChanges::summary);
+        let tags = changes.map(|changes| json!({ "changes": changes }));
         let entry = json!({
             "version": "1",
             "deploymentid": node.deployment,
@@ -269,6 +272,7 @@ impl RequestRecord {
             "responseHeader": redact::joined_headers(&self.response_headers),
             "accessKey": key,
             "parentUser": parent,
+            "tags": tags,
             "error": self.outcome.error_code,
         });
         omit_empty(entry)

@@ -1,0 +1,100 @@
+//! Describes cluster state changes for the server log and the audit log.
+//!
+//! Commands hold secrets, so each description selects its fields.
+
+use std::collections::BTreeSet;
+
+use cluster_state::{
+    AssignMode, BucketSetting, Command, IdentityChange, PolicyTarget, ReplicationChange,
+    SettingsChange, State,
+};
+use settings::Settings;
+
+/// Describes a command whose subject can come from the request body, which is never logged.
+pub(super) fn describe(command: &Command, before: &State) -> Option<String> {
+    let limit =
+        |value: Option<u64>| value.map_or_else(|| "none".to_owned(), |value| value.to_string());
+    Some(match command {
+        Command::ForBucket { command, .. } => describe(command, before)?,
+        Command::Identity { change, .. } => describe_identity(change)?,
+        Command::Settings {
+            change: SettingsChange::Set(revision),
+            ..
+        } => {
+            let old = Settings::from_stored(&before.settings.current.text);
+            let lines = Settings::from_stored(&revision.text).describe_changes(&old);
+            (!lines.is_empty()).then(|| format!("set {}", lines.join(", ")))?
+        }
+        Command::SetBucketQuota { name, quota } => {
+            format!("set quota of bucket {name}: size={}", limit(*quota))
+        }
+        Command::SetBucketSetting { name, setting } => match setting {
+            BucketSetting::Quota { bytes, objects } => {
+                let (bytes, objects) = (limit(*bytes), limit(*objects));
+                format!("set quota of bucket {name}: size={bytes} objects={objects}")
+            }
+            BucketSetting::Replication(ReplicationChange::SetTarget { config, .. }) => {
+                format!(
+                    "set remote target of bucket {name}: {}/{}",
+                    config.endpoint, config.bucket
+                )
+            }
+            _ => return None,
+        },
+        Command::SetRateLimit {
+            name,
+            limit: Some(limit),
+            ..
+        } => format!(
+            "set rate limit of {name}: {}",
+            serde_json::to_string(limit).ok()?
+        ),
+        _ => return None,
+    })
+}
+
+fn describe_identity(change: &IdentityChange) -> Option<String> {
+    Some(match change {
+        IdentityChange::SetUser {
+            credential,
+            enabled,
+        } => format!("set user {}: enabled={enabled}", credential.access_key),
+        IdentityChange::SetSecret { credential } => {
+            format!("set secret key of user {}", credential.access_key)
+        }
+        IdentityChange::SetServiceAccount { key, .. } => format!(
+            "set access key {} of {}: enabled={}",
+            key.credential.access_key,
+            key.owner.as_deref().unwrap_or("root"),
+            key.enabled
+        ),
+        IdentityChange::SetPolicy { name, .. } => format!("set policy {name}"),
+        IdentityChange::AssignPolicies {
+            target,
+            mode,
+            policies,
+        } => {
+            let verb = match mode {
+                AssignMode::Replace => "set policies of",
+                AssignMode::Attach => "attach policies to",
+                AssignMode::Detach => "detach policies from",
+            };
+            match target {
+                PolicyTarget::User(name) => format!("{verb} user {name}: {}", join(policies)),
+                PolicyTarget::Group(name) => format!("{verb} group {name}: {}", join(policies)),
+            }
+        }
+        IdentityChange::AddGroupMembers { group, users } => {
+            format!("add to group {group}: {}", join(users))
+        }
+        IdentityChange::RemoveGroupMembers { group, users } => {
+            format!("remove from group {group}: {}", join(users))
+        }
+        IdentityChange::RemoveGroup { name } => format!("remove group {name}"),
+        _ => return None,
+    })
+}
+
+fn join(names: &BTreeSet<String>) -> String {
+    Vec::from_iter(names.iter().map(String::as_str)).join(", ")
+}
