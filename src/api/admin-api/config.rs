@@ -326,6 +326,7 @@ fn help(subsystem: &str, key: &str, variables: bool) -> Result<AdminResponse, S3
             description: def.description.to_owned(),
             optional: true,
             multiple_targets: def.has_targets(),
+            ..KeyHelp::default()
         };
         return json_response(&ConfigHelp {
             keys_help: subsystems().map(subsystem).collect(),
@@ -345,7 +346,13 @@ fn help(subsystem: &str, key: &str, variables: bool) -> Result<AdminResponse, S3
         },
         kind: key.kind.to_owned(),
         description: key.help(),
-        optional: !key.is_endpoint,
+        optional: !key.is_required(),
+        label: key.label(),
+        default_text: match (key.default, key.if_unset) {
+            ("", text) if text != "none" && !key.is_required() => text.replace('`', ""),
+            (value, _) => value.to_owned(),
+        },
+        compatibility_only: key.is_compatibility_only,
         multiple_targets: section.subsystem.has_targets(),
     };
     json_response(&ConfigHelp {

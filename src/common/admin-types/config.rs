@@ -33,6 +33,12 @@ pub struct KeyHelp {
     pub description: String,
     /// Whether the setting may be omitted.
     pub optional: bool,
+    /// The label in a form. Not in MinIO.
+    pub label: String,
+    /// The default value, or a description of what applies without a value. Not in MinIO.
+    pub default_text: String,
+    /// Whether the setting offers no choice, so that a form can omit it. Not in MinIO.
+    pub compatibility_only: bool,
     /// Whether the subsystem can have named targets.
     pub multiple_targets: bool,
 }

@@ -94,7 +94,10 @@ pub struct Key {
     pub has_file: bool,
     /// Whether this is the address of an external service, which is not configured without one.
     pub is_endpoint: bool,
+    /// Whether the key is accepted only for MinIO's sake, and offers no choice.
+    pub is_compatibility_only: bool,
     is_variable_only: bool,
+    custom_label: &'static str,
 }
 
 impl Key {
@@ -116,7 +119,9 @@ impl Key {
             if_unset: "none",
             has_file: false,
             is_endpoint: false,
+            is_compatibility_only: false,
             is_variable_only: false,
+            custom_label: "",
         }
     }
 
@@ -141,6 +146,42 @@ impl Key {
     pub(crate) const fn variable_only(mut self) -> Self {
         self.is_variable_only = true;
         self
+    }
+
+    pub(crate) const fn compatibility_only(mut self) -> Self {
+        self.is_compatibility_only = true;
+        self
+    }
+
+    pub(crate) const fn labelled(mut self, label: &'static str) -> Self {
+        self.custom_label = label;
+        self
+    }
+
+    /// Returns whether an external service cannot be configured without this key.
+    pub fn is_required(&self) -> bool {
+        self.is_endpoint || self.if_unset.starts_with("required")
+    }
+
+    /// Returns the label in a form. Unless the row has its own, that is the name in words.
+    pub fn label(&self) -> String {
+        if !self.custom_label.is_empty() {
+            return self.custom_label.to_owned();
+        }
+        let words = self.name.split('_').map(|word| match word {
+            "dn" | "http" | "id" | "sasl" | "tls" | "uri" | "url" => word.to_ascii_uppercase(),
+            "addr" => "address".to_owned(),
+            "auth" => "authentication".to_owned(),
+            "cert" => "certificate".to_owned(),
+            "dir" => "directory".to_owned(),
+            "max" => "maximum".to_owned(),
+            _ => word.to_owned(),
+        });
+        let mut label = Vec::from_iter(words).join(" ");
+        if let Some(first) = label.get_mut(..1) {
+            first.make_ascii_uppercase();
+        }
+        label
     }
 
     /// Returns the variable, without `SARSEN_`. For a shared setting, use [`Group::variable`].

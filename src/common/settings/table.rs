@@ -2,8 +2,8 @@
 //!
 //! A group is `pub mod NAME = SCOPE("prefix", "description")`; see [`Scope`]. A row is one of:
 //!
-//! - `NAME: TYPE = SYNTAX, OPTIONS;`. The syntax is from `syntax.rs`. The options `default`,
-//!   `unset`, `file`, `endpoint` and `variable_only` set the fields of [`Key`]. The doc
+//! - `NAME: TYPE = SYNTAX, OPTIONS;`. The syntax is from `syntax.rs`. The options, such as
+//!   `default`, `unset`, `file`, `endpoint` and `labelled`, set the fields of [`Key`]. The doc
 //!   comment goes into the reference page, and its first sentence is the help of `admin config`.
 //! - `NAME from GROUP;`, which includes a shared setting.
 //!
@@ -75,12 +75,14 @@ table! {
     pub mod storage_class = Runtime("storage_class", "parity of new objects") {
         /// STANDARD parity, such as `EC:4`; the default depends on the erasure set size. See
         /// [Erasure coding](../concepts/erasure-coding.md).
-        STANDARD: String = text(), unset("half the erasure set, rounded down, at most `EC:4`");
+        STANDARD: String = text(), unset("half the erasure set, rounded down, at most `EC:4`"),
+            labelled("Standard parity");
         /// `REDUCED_REDUNDANCY` parity. At most the standard parity.
-        RRS: String = text(), unset("`EC:1`; `EC:0` if the standard parity is 0");
+        RRS: String = text(), unset("`EC:1`; `EC:0` if the standard parity is 0"),
+            labelled("Reduced redundancy parity");
         /// Must be availability: parity is always raised while drives are offline. As a variable,
         /// `capacity` is ignored with a warning.
-        OPTIMIZE: String = text(), default("availability");
+        OPTIMIZE: String = text(), default("availability"), compatibility_only();
         COMMENT from target;
     }
 
@@ -95,7 +97,7 @@ table! {
     pub mod heal = Runtime("heal", "scrub frequency") {
         /// Interval between scrubs: on, off, or months such as 2m; weekly by default. A scrub
         /// verifies every shard. `on` is continuous, and `1m` to `120m` are **months**.
-        BITROTSCAN: Duration = scrub_interval(), unset("one week");
+        BITROTSCAN: Duration = scrub_interval(), unset("one week"), labelled("Scrub interval");
     }
 
     pub mod scanner = Runtime("scanner", "scrub speed") {
@@ -134,7 +136,8 @@ table! {
         /// Maximum number of concurrent requests; 0 is automatic. That is one per 8 MiB of memory,
         /// from 4 to 512, and respects container and systemd limits. Further requests wait.
         /// Anonymous requests may use [half](limits.md#admission-control).
-        REQUESTS_MAX: u32 = number!().expecting("a number of requests"), default("0");
+        REQUESTS_MAX: u32 = number!().expecting("a number of requests"), default("0"),
+            labelled("Concurrent requests");
         /// How long a request may wait for a free request slot. It then fails with 503.
         REQUESTS_DEADLINE: Duration = duration!(such as "10s"), default("10s");
         /// Age at which an incomplete multipart upload is aborted. A [lifecycle
@@ -145,7 +148,7 @@ table! {
             default("6h");
         /// Origins that may send cross-origin requests, such as `https://*.example.org`. The list
         /// applies to buckets without [CORS rules](../security/cors.md). Cookies are never allowed.
-        CORS_ALLOW_ORIGIN: String = text_as("csv"), default("*");
+        CORS_ALLOW_ORIGIN: String = text_as("csv"), default("*"), labelled("Allowed origins");
         /// Accept the root credential; create another administrator before turning it off. See
         /// [Disable root access](#disable-root-access).
         ROOT_ACCESS: bool = switch(), default("on");
@@ -207,7 +210,7 @@ table! {
 
     pub mod audit_webhook = Targets("audit_webhook", "send audit records to webhooks") {
         /// Enable the webhook; on by default if it has an endpoint.
-        ENABLE: bool = switch();
+        ENABLE: bool = switch(), unset("`on`");
         /// URL that records are posted to.
         ENDPOINT: Uri = http_url().expecting("a URL with http:// or https://"), endpoint();
         /// Value of the Authorization header.
@@ -224,7 +227,7 @@ table! {
         /// Maximum number of queued records.
         QUEUE_SIZE: u32 = number!(), unset("`100000` on disk, `10000` in memory");
         /// Maximum number of retries per record; 0 is unlimited.
-        MAX_RETRY: u32 = number!(), default("0");
+        MAX_RETRY: u32 = number!(), default("0"), labelled("Maximum retries");
         /// Delay between retries.
         RETRY_INTERVAL: Duration = duration!(such as "5s"), default("3s");
         /// Timeout of each request.
@@ -287,7 +290,8 @@ table! {
         /// Enable the provider.
         ENABLE: bool = switch(), default("on");
         /// URL of the discovery document. Enables the provider.
-        CONFIG_URL: Uri = http_url().expecting("the URL of an OpenID configuration"), endpoint();
+        CONFIG_URL: Uri = http_url().expecting("the URL of an OpenID configuration"), endpoint(),
+            labelled("Discovery URL");
         /// Client ID that tokens must be issued for.
         CLIENT_ID: String = text(), unset("required");
         /// Client secret, for console sign-in.
@@ -298,13 +302,13 @@ table! {
         /// Redirect URI after console sign-in.
         REDIRECT_URI: String = url(), unset("`oauth_callback` below the console's URL");
         /// Derive the redirect URI from the address in the browser.
-        REDIRECT_URI_DYNAMIC: bool = switch(), default("off");
+        REDIRECT_URI_DYNAMIC: bool = switch(), default("off"), labelled("Dynamic redirect URI");
         /// Claim that lists a user's policies.
         CLAIM_NAME: String = text(), default("policy");
         /// Prefix of the policy claim's name.
         CLAIM_PREFIX: String = text();
         /// Fetch claims from the userinfo endpoint.
-        CLAIM_USERINFO: bool = switch(), default("off");
+        CLAIM_USERINFO: bool = switch(), default("off"), labelled("Claims from userinfo");
         /// Policies for all users of the provider, instead of the policy claim.
         ROLE_POLICY: BTreeSet<String> = list();
         /// Display name of the provider. It labels the sign-in button.
@@ -319,19 +323,20 @@ table! {
         /// LDAPS, otherwise 389.
         SERVER_ADDR: String = text_as("address"), endpoint();
         /// Use StartTLS, usually on port 389.
-        SERVER_STARTTLS: bool = switch(), default("off");
+        SERVER_STARTTLS: bool = switch(), default("off"), labelled("StartTLS");
         /// Connect without TLS, sending passwords in plain text.
-        SERVER_INSECURE: bool = switch(), default("off");
+        SERVER_INSECURE: bool = switch(), default("off"), labelled("Unencrypted connection");
         /// DN of the account used for lookups.
         LOOKUP_BIND_DN: String = text(), unset("required");
         /// Password of the lookup account.
         LOOKUP_BIND_PASSWORD: String = secret(), unset("required");
         /// Must be off: the server certificate is always verified. Add the CA to `CAs/` instead.
-        TLS_SKIP_VERIFY: bool = switch(), default("off");
+        TLS_SKIP_VERIFY: bool = switch(), default("off"), compatibility_only();
         /// Base DNs of the user search, separated by `;`.
-        USER_DN_SEARCH_BASE_DN: String = text_as("list"), unset("required");
+        USER_DN_SEARCH_BASE_DN: String = text_as("list"), unset("required"),
+            labelled("User search base DN");
         /// User search filter, such as `(uid=%s)`.
-        USER_DN_SEARCH_FILTER: String = text(), unset("required");
+        USER_DN_SEARCH_FILTER: String = text(), unset("required"), labelled("User search filter");
         /// Base DNs of the group search; groups are ignored if unset. Requires the group filter.
         GROUP_SEARCH_BASE_DN: String = text_as("list");
         /// Group search filter, such as `(member=%d)`.
@@ -505,9 +510,9 @@ table! {
 
     pub mod target = Shared("", "settings that several kinds of notification targets have") {
         /// Enable the target; on by default if it has an address.
-        ENABLE: bool = switch();
+        ENABLE: bool = switch(), unset("`on`");
         /// Not used: the queue is always stored durably on the drives.
-        QUEUE_DIR: PathBuf = path();
+        QUEUE_DIR: PathBuf = path(), compatibility_only();
         /// Maximum number of undelivered events per owner; at least 100000 unless `queue_overflow`
         /// is set.
         QUEUE_LIMIT: u64 = number!().expecting("a number of events"), default("0");
@@ -516,7 +521,8 @@ table! {
         /// Connect with TLS.
         TLS: bool = switch(), default("off");
         /// Accept any server certificate.
-        TLS_SKIP_VERIFY: bool = switch(), default("off");
+        TLS_SKIP_VERIFY: bool = switch(), default("off"),
+            labelled("Skip certificate verification");
         /// Client certificate for mutual TLS.
         CLIENT_CERT: PathBuf = path();
         /// Private key of the client certificate.
@@ -529,7 +535,8 @@ table! {
         FORMAT: EventFormat = EventFormat::SYNTAX, default("namespace");
         /// At `queue_limit`, `drop` new events (the default), or `reject` the writes that cause
         /// them. Setting either value also allows a small `queue_limit`.
-        QUEUE_OVERFLOW: Overflow = Overflow::SYNTAX;
+        QUEUE_OVERFLOW: Overflow = Overflow::SYNTAX, unset("`drop`"),
+            labelled("When the queue is full");
         /// Buckets that may use this target, such as `photos,team-a-*`; all by default.
         BUCKETS: String = text_as("csv"), unset("all");
     }
@@ -545,7 +552,7 @@ table! {
         /// Routing key of the messages.
         ROUTING_KEY: String = text();
         /// Events that reach no queue are retried with either value.
-        MANDATORY: bool = switch(), default("off");
+        MANDATORY: bool = switch(), default("off"), compatibility_only();
         /// Declare the exchange as durable.
         DURABLE: bool = switch(), default("off");
         /// Declare the exchange as auto-delete.
@@ -553,11 +560,11 @@ table! {
         /// Declare the exchange without waiting for the response.
         NO_WAIT: bool = switch(), default("off");
         /// Must be off: clients cannot publish to an internal exchange.
-        INTERNAL: bool = switch(), default("off");
+        INTERNAL: bool = switch(), default("off"), compatibility_only();
         /// 1 for transient messages; 0 or 2 for persistent messages.
         DELIVERY_MODE: u8 = number!(at most 2), default("0");
         /// Publisher confirms are used with either value.
-        PUBLISHER_CONFIRMS: bool = switch(), default("off");
+        PUBLISHER_CONFIRMS: bool = switch(), default("off"), compatibility_only();
         TLS_SKIP_VERIFY from target;
         CLIENT_CERT from target;
         CLIENT_KEY from target;
@@ -577,7 +584,7 @@ table! {
         /// Bootstrap brokers: `HOST:PORT`, separated by commas.
         BROKERS: String = text_as("csv"), endpoint();
         /// Topic to publish to.
-        TOPIC: String = text();
+        TOPIC: String = text(), unset("required");
         /// Authenticate with SASL.
         SASL: bool = switch(), default("off");
         /// `plain`, or `sha256` or `sha512` for SCRAM.
@@ -599,11 +606,11 @@ table! {
         /// `none`, `gzip`, `snappy`, `lz4` or `zstd`.
         COMPRESSION_CODEC: Compression = Compression::SYNTAX;
         /// Must be unset: each codec uses its default level.
-        COMPRESSION_LEVEL: u32 = number!();
+        COMPRESSION_LEVEL: u32 = number!(), compatibility_only();
         /// Maximum number of events per request; 0 selects 256.
         BATCH_SIZE: usize = number!(), default("0");
         /// Longest wait for a full batch; batches are sent without waiting.
-        BATCH_COMMIT_TIMEOUT: Option<Duration> = interval(), default("0s");
+        BATCH_COMMIT_TIMEOUT: Option<Duration> = interval(), default("0s"), compatibility_only();
         QUEUE_DIR from target;
         QUEUE_LIMIT from target;
         COMMENT from target;
@@ -620,11 +627,11 @@ table! {
         /// `tcp://HOST:PORT`, or `ssl://HOST:PORT` for TLS.
         BROKER: String = url(), endpoint();
         /// Topic to publish to.
-        TOPIC: String = text();
+        TOPIC: String = text(), unset("required");
         USERNAME from target;
         PASSWORD from target;
         /// 1 or 2; 0 selects 1, because QoS 0 has no acknowledgement.
-        QOS: u8 = number!(at most 2), default("0");
+        QOS: u8 = number!(at most 2), default("0"), labelled("QoS");
         /// Interval between pings; 0s selects 10s.
         KEEP_ALIVE_INTERVAL: Option<Duration> = interval(), default("0s");
         /// Minimum delay after a failed connection attempt.
@@ -644,9 +651,9 @@ table! {
         /// Server address: `HOST:PORT`.
         ADDRESS: String = text_as("address"), endpoint();
         /// Subject to publish to.
-        SUBJECT: String = text();
+        SUBJECT: String = text(), unset("required");
         /// Wait until a JetStream stream has stored each event.
-        JETSTREAM: bool = switch(), default("off");
+        JETSTREAM: bool = switch(), default("off"), labelled("JetStream");
         USERNAME from target;
         PASSWORD from target;
         /// Authentication token.
@@ -654,7 +661,7 @@ table! {
         /// Credentials file with a user JWT and its NKey seed.
         USER_CREDENTIALS: PathBuf = path();
         /// File with an NKey seed.
-        NKEY_SEED: PathBuf = path();
+        NKEY_SEED: PathBuf = path(), labelled("NKey seed");
         TLS from target;
         /// CA certificates to trust instead of those of the server.
         CERT_AUTHORITY: PathBuf = path();
@@ -664,13 +671,13 @@ table! {
         /// Interval between pings; 0 selects 1m.
         PING_INTERVAL: Option<Duration> = interval(), default("0");
         /// Must be off: use jetstream instead of NATS Streaming.
-        STREAMING: bool = switch(), default("off");
+        STREAMING: bool = switch(), default("off"), compatibility_only();
         /// Must be off.
-        STREAMING_ASYNC: bool = switch(), default("off");
+        STREAMING_ASYNC: bool = switch(), default("off"), compatibility_only();
         /// Must be unset.
-        STREAMING_CLUSTER_ID: String = text();
+        STREAMING_CLUSTER_ID: String = text(), compatibility_only();
         /// Must be 0.
-        STREAMING_MAX_PUB_ACKS_IN_FLIGHT: u32 = number!(), default("0");
+        STREAMING_MAX_PUB_ACKS_IN_FLIGHT: u32 = number!(), default("0"), compatibility_only();
         QUEUE_DIR from target;
         QUEUE_LIMIT from target;
         COMMENT from target;
@@ -686,10 +693,10 @@ table! {
         /// URL.
         CONNECTION_STRING: String = secret(), endpoint();
         /// Table to write to; created if it does not exist.
-        TABLE: String = text();
+        TABLE: String = text(), unset("required");
         FORMAT from target;
         /// Maximum number of connections per node; deliveries use one.
-        MAX_OPEN_CONNECTIONS: u32 = number!(), default("2");
+        MAX_OPEN_CONNECTIONS: u32 = number!(), default("2"), compatibility_only();
         QUEUE_DIR from target;
         QUEUE_LIMIT from target;
         COMMENT from target;
@@ -702,7 +709,7 @@ table! {
         /// Server address: `HOST:PORT`.
         ADDRESS: String = text_as("address"), endpoint();
         /// Hash or list to write to.
-        KEY: String = text();
+        KEY: String = text(), unset("required");
         FORMAT from target;
         /// ACL user name.
         USER: String = text();
