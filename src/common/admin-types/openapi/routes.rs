@@ -130,6 +130,9 @@ pub(super) const ROUTES: &[Route] = routes! {
         POST "access/explain" [], access::ExplainRequest => access::Explanation;
         /// Lists the actions that can be checked or explained. Needs no permission.
         GET "access/actions" [], Empty => Vec<String>;
+        /// Lists the actions that may succeed in a folder, or without `bucket` on a new bucket, for
+        /// a user interface to offer. Needs no permission.
+        GET "access/hints" [] "bucket prefix", Empty => Vec<String>;
         /// Lists the users who can access a bucket. Needs all of the actions.
         GET "access/bucket" ["ListUsers GetUser GetPolicy"] "bucket!",
             Empty => access::BucketAccessList;
@@ -258,10 +261,10 @@ pub(super) const ROUTES: &[Route] = routes! {
             Empty => buckets::BucketQuota;
         /// Sets the quota of a bucket.
         PUT "set-bucket-quota" ["SetBucketQuota"] "bucket!", buckets::BucketQuota => Empty;
-        /// Returns what a lifecycle configuration of up to 256 KiB would change now. Repeat with
-        /// `nextMarker` until it is absent. Needs both actions.
+        /// Returns what a lifecycle configuration of up to 256 KiB would change now, or in
+        /// `days-ahead` days. Repeat with `nextMarker` until it is absent. Needs both actions.
         POST "lifecycle/dry-run" ["s3:PutLifecycleConfiguration s3:ListBucketVersions"]
-            "bucket! marker", Xml => lifecycle::DryRunReport;
+            "bucket! marker days-ahead", Xml => lifecycle::DryRunReport;
         /// Lists the busiest users.
         GET "top/users" ["ServerInfo ConfigUpdate"], Empty => tenants::ActivityReport;
         /// Lists the busiest buckets.
