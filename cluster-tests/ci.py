@@ -25,6 +25,7 @@ INVENTORY, JOURNAL = OUTPUT / "inventory.json", OUTPUT / "passed.txt"
 CORE_SUITES = (
     "s3/",
     "iam/",
+    "admin/test_openapi.py",
     "project/test_ci.py",
     "project/test_harness.py",
     "project/test_soak.py",

@@ -24,7 +24,7 @@ strings. Later releases may add fields and enum values.
 
 - `x-actions` lists policy actions. The caller needs one, unless the description states otherwise.
 - `x-encrypted` marks a body that is encrypted with the caller's secret key. Its media type and \
-schema describe the plaintext. The manual page \"Admin API\" gives the format.
+schema describe the plaintext. The format is that of `minio.crypto` in minio-py.
 - `x-stream` marks a response with one JSON document per line. Its schema describes one line.";
 
 fn new_generator(contract: Contract) -> SchemaGenerator {
