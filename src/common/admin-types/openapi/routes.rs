@@ -264,7 +264,7 @@ pub(super) const ROUTES: &[Route] = routes! {
         /// Returns what a lifecycle configuration of up to 256 KiB would change now, or in
         /// `days-ahead` days. Repeat with `nextMarker` until it is absent. Needs both actions.
         POST "lifecycle/dry-run" ["s3:PutLifecycleConfiguration s3:ListBucketVersions"]
-            "bucket! marker days-ahead", Xml => lifecycle::DryRunReport;
+            "bucket! marker days-ahead=integer", Xml => lifecycle::DryRunReport;
         /// Lists the busiest users.
         GET "top/users" ["ServerInfo ConfigUpdate"], Empty => tenants::ActivityReport;
         /// Lists the busiest buckets.
