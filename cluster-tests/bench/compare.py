@@ -18,7 +18,18 @@ import uuid
 
 from bench.chart import draw_chart
 from bench.deployment import BUCKET, Deployment, MinioDeployment, alternate, settle
-from bench.report import BenchError, bold_if, number, paired_ratios, paragraph, progress, spread, table, version
+from bench.report import (
+    DETAILS_HEADING,
+    BenchError,
+    bold_if,
+    number,
+    paired_ratios,
+    paragraph,
+    progress,
+    spread,
+    table,
+    version,
+)
 from harness import BINARY, KIB, MIB, ROOT
 
 SARSEN, MINIO, BASELINE = "Sarsen", "MinIO", "Baseline"
@@ -337,6 +348,7 @@ def write_report(report, scenarios, rows, names):
         report.blocks += ["† Some requests failed. They are not counted as operations.", "\n".join(failures)]
     report.blocks += [
         memory_table(scenarios, names),
+        DETAILS_HEADING,
         paragraph("The following tables give medians and ranges. CPU time is the sum over all nodes."),
         *(detail_table(scenario, rows, names) for scenario in scenarios),
     ]

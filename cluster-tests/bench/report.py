@@ -15,6 +15,8 @@ import time
 from harness import BINARY
 
 STARTED = time.monotonic()
+# The part of a report from this heading on is published in a file outside the manual.
+DETAILS_HEADING = "# Rates, ranges and CPU times"
 
 
 class BenchError(Exception):
@@ -117,5 +119,11 @@ def publish(suite, directory, page):
     if chart.exists():
         shutil.copy(chart, page.parent / f"images/bench-{chart.name}")
         text = text.replace(f"]({chart.name})", f"](images/bench-{chart.name})")
+    text, heading, details = text.partition(DETAILS_HEADING)
+    if heading:
+        link = f"../cluster-tests/bench/reports/{suite}.md"
+        (page.parent / link).parent.mkdir(parents=True, exist_ok=True)
+        (page.parent / link).write_text(heading + details)
+        text += f"See the [rates, ranges and CPU times]({link}) of each row.\n"
     page.write_text(f"{before}{start}\n{text}\n{rest[rest.index(end) :]}")
     progress(f"updated the section {suite} of {page}")

@@ -47,9 +47,9 @@ def test_comparison_marks_losses_missed_targets_and_failures(tmp_path, mode, rat
 
 
 def test_publishing_replaces_only_the_generated_section(tmp_path):
-    page, original = tmp_path / "bench.md", (ROOT / "docs/bench.md").read_text()
+    page, original = tmp_path / "docs/bench.md", (ROOT / "docs/bench.md").read_text()
+    (tmp_path / "docs/images").mkdir(parents=True)
     page.write_text(original)
-    (tmp_path / "images").mkdir()
     for rate in (777, 888):
         write_comparison(tmp_path / "results", "defaults", [rate], [1])
         publish("compare", tmp_path / "results", page)
@@ -58,7 +58,8 @@ def test_publishing_replaces_only_the_generated_section(tmp_path):
     assert text.startswith(original.partition("<!-- generated")[0])
     assert text.endswith(original.partition("<!-- end of generated")[2])
     assert "](images/bench-compare.svg)" in text
-    assert "888.00" in ElementTree.parse(tmp_path / "images/bench-compare.svg").getroot().itertext()
+    assert "<details>" not in text and "888" in (tmp_path / "cluster-tests/bench/reports/compare.md").read_text()
+    assert "888.00" in ElementTree.parse(tmp_path / "docs/images/bench-compare.svg").getroot().itertext()
 
 
 def run_bench(directory, suite, *arguments):
