@@ -1,4 +1,4 @@
-"""Attacks known from other object stores, and test coverage of `docs/security/threat-model.md`."""
+"""Attacks known from other object stores, and test coverage of `known-attacks.md`."""
 
 import json
 import re
@@ -31,7 +31,8 @@ def test_every_known_attack_has_a_test():
         r"(?m)^def test_(\w+)", "cluster-tests/tests", "*.py"
     )
     tables = dict(
-        part.split("\n", 1) for part in (ROOT / "docs/security/threat-model.md").read_text().split("\n### ")[1:]
+        part.split("\n", 1)
+        for part in (ROOT / "cluster-tests/tests/security/known-attacks.md").read_text().split("\n## ")[1:]
     )
     for title, count in ROWS.items():
         rows = re.findall(r"^\| (.*) \| (.*) \|$", tables[title], re.M)[1:]
@@ -243,7 +244,7 @@ def test_update_url_reaches_no_local_file_or_metadata_service(server):
 
 
 def test_features_exploited_elsewhere_are_not_implemented(server):
-    """Implementing one of these requires tests for its rows in `docs/security/threat-model.md`."""
+    """Implementing one of these requires tests for its rows in `known-attacks.md`."""
     bucket = server.bucket()
     for method, path, query in [
         ("POST", f"/{bucket}/k", "select&select-type=2"),
