@@ -213,6 +213,11 @@ def test_acls_are_accepted_unless_blocked_or_disabled(server):
     s3.put_object(ACL="public-read", **target)
 
 
+def test_access_logging_is_refused_with_a_pointer_to_the_audit_log(server):
+    status, _, text = server.signed_request("PUT", f"/{server.bucket()}", b"<BucketLoggingStatus/>", query="logging")
+    assert status == 501 and b"audit log" in text
+
+
 def test_create_bucket_stores_object_ownership(server):
     s3, new = server.client(), {"Bucket": "enforced", "ObjectOwnership": "BucketOwnerEnforced"}
     assert_error("InvalidBucketAclWithObjectOwnership", s3.create_bucket, ACL="public-read", **new)

@@ -342,7 +342,7 @@ def test_get_part_returns_its_own_checksum_or_none(server):
                     has_one = kind == "COMPOSITE" or data == b"".join(parts.values())
                     assert_equal(
                         part_checksum("k", number),
-                        (crc32(data), kind) if has_one else (None, None),
+                        (crc32(data), kind) if has_one else (None, kind),
                         f"{kind} {encryption}: checksum of part {number} of {list(parts)}",
                     )
     s3.put_object(Bucket=bucket, Key="whole", Body=b"whole", ChecksumAlgorithm="CRC32")

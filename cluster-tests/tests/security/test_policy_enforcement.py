@@ -329,3 +329,33 @@ def test_objects_are_served_with_nosniff(server):
     assert_equal(
         server.signed_request("GET", path)[1].get("x-content-type-options"), "nosniff", "X-Content-Type-Options header"
     )
+
+
+def test_not_principal_is_accepted_only_in_a_deny(server):
+    s3, bucket = server.client(), server.bucket()
+    others = statement("Deny", ["s3:GetObject"], f"{bucket}/*", NotPrincipal={"AWS": "arn:aws:iam:::user/eve"})
+    set_bucket_policy(server, bucket, others)
+    allow = json.dumps(policy(others | {"Effect": "Allow"}))
+    assert_error("MalformedPolicy", s3.put_bucket_policy, Bucket=bucket, Policy=allow)
+
+
+def test_missing_key_is_404_for_a_caller_who_may_only_list_it(server):
+    bucket, s3 = server.bucket(), new_user(server)[1]
+    server.client().put_object(Bucket=bucket, Key="open/present")
+    condition = {"StringLike": {"s3:prefix": "open/*"}}
+    lists = statement("Allow", ["s3:ListBucket"], bucket, Principal="*", Condition=condition)
+    set_bucket_policy(server, bucket, lists, statement("Deny", ["s3:GetObject"], f"{bucket}/*/denied", Principal="*"))
+    for key, status in {"open/missing": 404, "open/present": 403, "open/denied": 403, "closed/missing": 403}.items():
+        assert_error(str(status), s3.head_object, Bucket=bucket, Key=key)
+        assert server.raw_request("GET", f"/{bucket}/{key}")[0] == status, key
+
+
+def test_existing_bucket_is_owned_only_by_callers_who_can_use_it(server, user):
+    bucket, creates = server.bucket(), anywhere("Allow", "s3:CreateBucket", "s3:GetBucketLocation")
+    user.set_policy(creates)
+    assert_error("BucketAlreadyExists", user.s3.create_bucket, Bucket=bucket)
+    user.s3.create_bucket(Bucket=f"{bucket}-own")
+    assert_error("BucketAlreadyOwnedByYou", user.s3.create_bucket, Bucket=f"{bucket}-own")
+    for action, resource in ("s3:ListBucket", bucket), ("s3:PutObject", f"{bucket}/inbox/*"), ("s3:PutObject", "*"):
+        user.set_policy(creates, statement("Allow", [action], resource))
+        assert_error("BucketAlreadyOwnedByYou", user.s3.create_bucket, Bucket=bucket)
