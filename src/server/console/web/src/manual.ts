@@ -11,6 +11,7 @@ const HELP_PAGES = new Map([
   ["bucket/access", "use/public-buckets.md"],
   ["bucket/policy", "security/users-and-policies.md"],
   ["bucket/cors", "security/cors.md"],
+  ["bucket/website", "use/websites.md"],
   ["bucket/lifecycle", "operate/lifecycle.md"],
   ["bucket/events", "operate/notifications.md"],
   ["bucket/replication", "operate/replication.md"],

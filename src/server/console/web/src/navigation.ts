@@ -50,6 +50,7 @@ export const TABS = {
     },
     { id: "policy", label: "Policy", actions: ["s3:GetBucketPolicy"] },
     { id: "cors", label: "CORS", actions: ["s3:GetBucketCORS"] },
+    { id: "website", label: "Website", actions: ["s3:GetBucketWebsite"] },
     {
       id: "lifecycle",
       label: "Lifecycle",

@@ -201,6 +201,7 @@ export async function s3(method: string, options: S3Request = {}): Promise<S3Res
   const status = xhr.status === 200 && xml?.localName === "Error" ? 500 : xhr.status;
   if (status >= 300) {
     const error = responseError(status, xhr.responseText, xml);
+    error.header = (name) => xhr.getResponseHeader(name);
     error.attempt = { action, bucket, key: key ?? query?.prefix?.toString() };
     throw error;
   }

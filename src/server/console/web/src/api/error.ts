@@ -4,6 +4,8 @@ import { formatSentence } from "../format";
 export class ApiError extends Error {
   /** The S3 action and resource of the request, for the link to Explain. */
   attempt?: { action?: string; bucket?: string; key?: string };
+  /** Reads a header of the S3 response. */
+  header?: (name: string) => string | null;
 
   /** `status` is 0 if no response arrived. */
   constructor(

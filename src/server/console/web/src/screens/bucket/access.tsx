@@ -34,14 +34,14 @@ import {
 } from "./public-rules";
 import { Restrictions } from "./restrictions";
 
-async function loadPolicy(bucket: string, signal?: AbortSignal): Promise<Policy> {
+export async function loadPolicy(bucket: string, signal?: AbortSignal): Promise<Policy> {
   const policy = parsePolicy(await fetchBucketPolicy(bucket, signal));
   if (!policy) throw new Error("The bucket policy cannot be parsed. Open the Policy tab.");
   return policy;
 }
 
 /** Returns the form props that apply `change` to the policy as stored at the time of submission. */
-function policyChange(bucket: string, shown: Policy, change: (policy: Policy) => Policy) {
+export function policyChange(bucket: string, shown: Policy, change: (policy: Policy) => Policy) {
   return {
     command: setPolicyCommand(bucket, formatPolicy(change(shown))),
     onSubmit: async () => saveBucketPolicy(bucket, formatPolicy(change(await loadPolicy(bucket)))),

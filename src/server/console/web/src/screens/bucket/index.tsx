@@ -13,12 +13,14 @@ import { BucketPolicy } from "./policy";
 import { BucketPublicBadge } from "./public-badge";
 import { Replication } from "./replication";
 import { Uploads } from "./uploads";
+import { Website } from "./website";
 
 const VIEWS = {
   general: General,
   access: Access,
   policy: BucketPolicy,
   cors: Cors,
+  website: Website,
   lifecycle: Lifecycle,
   events: Events,
   replication: Replication,

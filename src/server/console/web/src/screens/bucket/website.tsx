@@ -1,0 +1,188 @@
+import { s3 } from "../../api/client";
+import { hasStatus } from "../../api/error";
+import { childText, children, xmlRecord } from "../../api/xml";
+import { ALIAS, command } from "../../format";
+import { session } from "../../session";
+import { Async, Button, Form, Notice, Select, TextField, confirmAction, useQuery } from "../../ui";
+import { withInput } from "../common/commands";
+import { useFields } from "../common/fields";
+import { Intro, Panel } from "../common/layout";
+import { loadPolicy, policyChange } from "./access";
+import { saveSetting } from "./api";
+import { addPublicPrefix, listPublicRules } from "./public-rules";
+
+/** Holds the site's URL, `off` without a listener, or `none` if its host name is reserved. */
+const URL_HEADER = "x-sarsen-website-url";
+
+const MODES = [
+  { value: "off", label: "Off" },
+  { value: "serve", label: "Serve this bucket" },
+  { value: "redirect", label: "Redirect to another host" },
+];
+const PROTOCOLS = [
+  { value: "", label: "Same as the request" },
+  { value: "https", label: "HTTPS" },
+  { value: "http", label: "HTTP" },
+];
+
+async function loadWebsite(bucket: string, signal?: AbortSignal) {
+  try {
+    const action = "s3:GetBucketWebsite";
+    const { xml, text, header } = await s3("GET", {
+      bucket,
+      query: { website: "" },
+      action,
+      signal,
+    });
+    return { xml, text, url: header(URL_HEADER) };
+  } catch (error) {
+    if (!hasStatus(error, 404) || error.code === "NoSuchBucket") throw error;
+    return { xml: undefined, text: "", url: error.header?.(URL_HEADER) };
+  }
+}
+
+type Stored = Awaited<ReturnType<typeof loadWebsite>>;
+
+export function Website({ bucket }: { bucket: string }) {
+  return (
+    <>
+      <Intro text="Serves this bucket as a static website. Visitors get only the objects that anonymous users may read." />
+      <Async query={useQuery((signal) => loadWebsite(bucket, signal), [bucket])}>
+        {(stored) => (
+          <>
+            <Address {...stored} />
+            {children(stored.xml, "IndexDocument").length > 0 && (
+              <PublicAccessOffer bucket={bucket} />
+            )}
+            <WebsiteForm key={stored.text} bucket={bucket} stored={stored} />
+          </>
+        )}
+      </Async>
+    </>
+  );
+}
+
+function Address({ url, xml }: Stored) {
+  if (url === "off")
+    return (
+      <Notice tone="warning" title="This server does not serve websites">
+        An administrator must start it with <span class="mono">--website-address</span>.
+      </Notice>
+    );
+  if (url === "none")
+    return (
+      <Notice tone="warning" title="This bucket's host name is reserved">
+        Ask an administrator to add a website alias for it.
+      </Notice>
+    );
+  if (!url || !xml) return null;
+  return (
+    <Notice tone="info" title="Website address">
+      <a href={url} target="_blank" rel="noopener noreferrer">
+        {url}
+      </a>
+    </Notice>
+  );
+}
+
+function PublicAccessOffer({ bucket }: { bucket: string }) {
+  const { data: policy } = useQuery((signal) => loadPolicy(bucket, signal), [bucket]);
+  if (session.value?.blocksPublicAccess)
+    return (
+      <Notice tone="warning">An administrator has blocked public access to all buckets.</Notice>
+    );
+  if (!policy || listPublicRules(policy).length > 0) return null;
+  const allow = () =>
+    confirmAction({
+      title: "Make this bucket public?",
+      message: `Anyone can then download every object in ${bucket}, also through the S3 API. They cannot list or change objects.`,
+      submitLabel: "Make public",
+      success: "Public access added",
+      ...policyChange(bucket, policy, (current) =>
+        addPublicPrefix(current, bucket, "", "download"),
+      ),
+    });
+  return (
+    <Notice tone="warning" actions={<Button onClick={allow}>Allow public reads</Button>}>
+      The bucket policy does not let visitors read any object.
+    </Notice>
+  );
+}
+
+function WebsiteForm({ bucket, stored }: { bucket: string; stored: Stored }) {
+  const field = (parent: string, name: string) => childText(children(stored.xml, parent)[0], name);
+  const host = field("RedirectAllRequestsTo", "HostName");
+  const initial = {
+    mode: host ? "redirect" : stored.xml ? "serve" : "off",
+    index: field("IndexDocument", "Suffix") || "index.html",
+    error: field("ErrorDocument", "Key"),
+    host,
+    protocol: field("RedirectAllRequestsTo", "Protocol"),
+  };
+  const rules = /<RoutingRules>[^]*<\/RoutingRules>/.exec(stored.text)?.[0] ?? "";
+  const format = ({ mode, index, error, host, protocol }: typeof initial) => {
+    const content =
+      mode === "redirect"
+        ? xmlRecord("RedirectAllRequestsTo", { HostName: host, Protocol: protocol || undefined })
+        : xmlRecord("IndexDocument", { Suffix: index }) +
+          (error && xmlRecord("ErrorDocument", { Key: error })) +
+          rules;
+    return mode === "off" ? "" : `<WebsiteConfiguration>${content}</WebsiteConfiguration>`;
+  };
+  const [values, bind] = useFields(initial);
+  const body = format(values);
+  const action = body ? "s3:PutBucketWebsite" : "s3:DeleteBucketWebsite";
+  const target = `${ALIAS}/${bucket}`;
+  return (
+    <Panel
+      title="Configuration"
+      description="To set routing rules, use the command-line client or an SDK."
+    >
+      <Form
+        submitLabel="Save website"
+        success="Website saved"
+        disabled={body === format(initial)}
+        command={
+          body
+            ? withInput(command("website", "set", "--file", "-", target), body)
+            : command("website", "rm", target)
+        }
+        onSubmit={() => saveSetting(bucket, "website", action, body)}
+      >
+        <Select label="Hosting" options={MODES} {...bind("mode")} />
+        {values.mode === "serve" && (
+          <div class="field-columns">
+            <TextField
+              label="Index document"
+              hint="Served for the root and each folder."
+              required
+              {...bind("index")}
+            />
+            <TextField
+              label="Error document"
+              hint="Optional, such as 404.html."
+              {...bind("error")}
+            />
+          </div>
+        )}
+        {values.mode === "redirect" && (
+          <div class="field-columns">
+            <TextField
+              label="Host name"
+              hint="Such as www.example.org."
+              required
+              {...bind("host")}
+            />
+            <Select label="Protocol" options={PROTOCOLS} {...bind("protocol")} />
+          </div>
+        )}
+        {rules &&
+          (values.mode === "serve" ? (
+            <Notice tone="info">Saving keeps this website's routing rules.</Notice>
+          ) : (
+            <Notice tone="warning">Saving deletes this website's routing rules.</Notice>
+          ))}
+      </Form>
+    </Panel>
+  );
+}
