@@ -240,6 +240,15 @@ def test_console_has_its_own_service_and_ingress():
     assert rule["http"]["paths"][0]["backend"]["service"] == {"name": "sarsen-console", "port": {"number": 81}}
 
 
+def test_websites_are_off_by_default_and_have_their_own_service_and_ingress():
+    assert "website" not in str(render({}))
+    manifests = render({"website": {"enabled": True}, "websiteIngress": {"enabled": True, "hosts": ["*.example"]}})
+    assert "--website-address=:9002" in pod_spec(manifests)["containers"][0]["args"]
+    assert manifests["WebsiteService"]["spec"]["ports"] == [{"name": "http", "port": 9002, "targetPort": 9002}]
+    (rule,) = manifests["WebsiteIngress"]["spec"]["rules"]
+    assert rule["http"]["paths"][0]["backend"]["service"] == {"name": "sarsen-website", "port": {"number": 9002}}
+
+
 def test_existing_secret_replaces_the_charts_secret():
     manifests = render({"rootUser": "", "rootPassword": "", "existingSecret": "root"})
     assert "Secret" not in manifests

@@ -100,6 +100,24 @@ consoleIngress:
   hosts: []
   tls: []
 
+# The listener for static websites, with its own Service and Ingress.
+website:
+  enabled: false
+
+websiteService:
+  type: ClusterIP
+  port: 9002
+  annotations: {}
+
+websiteIngress:
+  enabled: false
+  ingressClassName: ""
+  labels: {}
+  annotations: {}
+  path: /
+  hosts: []
+  tls: []
+
 # Further variables of the server, as NAME: VALUE.
 environment: {}
 extraVolumes: []

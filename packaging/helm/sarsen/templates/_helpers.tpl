@@ -123,6 +123,9 @@ not compare `replicas`, which is 0 while all pods are stopped. `helm template` s
 {{- if and .Values.consoleIngress.enabled (not .Values.consoleIngress.hosts) }}
   {{- fail "the consoleIngress has no host: set consoleIngress.hosts" }}
 {{- end }}
+{{- if and .Values.websiteIngress.enabled (not (and .Values.website.enabled .Values.websiteIngress.hosts)) }}
+  {{- fail "the websiteIngress has no listener or no host: set website.enabled and websiteIngress.hosts" }}
+{{- end }}
 {{- range $name, $_ := .Values.environment }}
   {{- if regexMatch "^(SARSEN|MINIO)_(ADDRESS|ARGS|CERTS_DIR|ENDPOINTS|SETUP_FILE|STATE_DIR|VOLUMES|ROOT_(USER|PASSWORD)(_FILE)?)$" $name }}
     {{- fail (printf "environment.%s conflicts with a setting of the chart: remove it" $name) }}

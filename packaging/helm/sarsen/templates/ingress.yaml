@@ -1,5 +1,5 @@
-{{- range $suffix, $ingress := dict "" .Values.ingress "-console" .Values.consoleIngress }}
-{{- $service := ternary $.Values.service $.Values.consoleService (empty $suffix) }}
+{{- range $suffix, $ingress := dict "" .Values.ingress "-console" .Values.consoleIngress "-website" .Values.websiteIngress }}
+{{- $service := get (dict "" $.Values.service "-console" $.Values.consoleService "-website" $.Values.websiteService) $suffix }}
 {{- if $ingress.enabled }}
 ---
 apiVersion: networking.k8s.io/v1

@@ -1,4 +1,8 @@
-{{- range $suffix, $service := dict "" .Values.service "-console" .Values.consoleService }}
+{{- $services := dict "" .Values.service "-console" .Values.consoleService }}
+{{- if .Values.website.enabled }}
+{{- $_ := set $services "-website" .Values.websiteService }}
+{{- end }}
+{{- range $suffix, $service := $services }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -17,7 +21,7 @@ spec:
   ports:
     - name: {{ include "sarsen.scheme" $ }}
       port: {{ int $service.port }}
-      targetPort: {{ ternary 9000 9001 (empty $suffix) }}
+      targetPort: {{ get (dict "" 9000 "-console" 9001 "-website" 9002) $suffix }}
       {{- if and $service.nodePort (ne $service.type "ClusterIP") }}
       nodePort: {{ int $service.nodePort }}
       {{- end }}

@@ -71,6 +71,9 @@ spec:
             - server
             - {{ include "sarsen.drives" . | quote }}
             - --console-address=:9001
+            {{- if .Values.website.enabled }}
+            - --website-address=:9002
+            {{- end }}
           env:
             - name: SARSEN_ROOT_USER
               valueFrom:
@@ -101,6 +104,10 @@ spec:
               containerPort: 9000
             - name: {{ $scheme }}-console
               containerPort: 9001
+            {{- if .Values.website.enabled }}
+            - name: {{ $scheme }}-website
+              containerPort: 9002
+            {{- end }}
           # Only the readiness probe depends on other pods: a pod that waits for its peers must not
           # be restarted.
           startupProbe:
