@@ -20,7 +20,6 @@ one to a running server. See also [S3 compatibility](s3-compatibility.md) and
 # Routes for features that cannot be turned on.
 NOTES = {
     "GetAbsentConfiguration": "Always reports that nothing is configured",
-    "DeleteBucketWebsite": "No bucket has a website",
 }
 # Operations that only an optional parameter distinguishes from another one.
 DISTINGUISHING_PARAMETERS = {"ListDirectoryBuckets": "max-directory-buckets"}

@@ -210,6 +210,11 @@ def test_cors_rules_saved_in_the_console_control_what_a_page_may_do(server, cons
         s3.head_object(Bucket=bucket, Key="k")
 
 
+def test_website_tab_reports_that_the_listener_is_off(server, console):
+    console.goto(f"/bucket/website?bucket={server.bucket()}")
+    console.expect_text("This server does not serve websites")
+
+
 def test_access_restrictions_take_effect(server, console):
     s3, bucket = server.client(), server.bucket()
     console.goto(f"/bucket/access?bucket={bucket}")

@@ -230,6 +230,7 @@ def test_create_bucket_stores_object_ownership(server):
 
 def test_settings_survive_export_and_import(server):
     s3, bucket = server.client(), server.bucket()
+    s3.put_bucket_website(Bucket=bucket, WebsiteConfiguration={"IndexDocument": {"Suffix": "index.html"}})
     s3.put_bucket_cors(Bucket=bucket, CORSConfiguration={"CORSRules": RULES})
     s3.put_public_access_block(Bucket=bucket, PublicAccessBlockConfiguration={"IgnorePublicAcls": True})
     s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls=ENFORCED)
@@ -237,7 +238,7 @@ def test_settings_survive_export_and_import(server):
     server.signed_request("PUT", f"/{bucket}", versioning, query="versioning")
 
     def settings():
-        queries = ("cors", "publicAccessBlock", "ownershipControls", "versioning")
+        queries = ("cors", "website", "publicAccessBlock", "ownershipControls", "versioning")
         return [server.signed_request("GET", f"/{bucket}", query=query)[2] for query in queries]
 
     before = settings()

@@ -164,7 +164,6 @@ REJECTED_FIELDS = [
     *[("PutObject", f"x-minio-{name}", "1") for name in ("meta-a", "internal-crc", "replication-ssec-crc", "new")],
     *[("ListObjects", f"?{name}", "") for name in ("minio-inventory", "qos", "qos-metrics")],
     ("GetObject", "?lambdaArn", "x"),
-    ("PutObject", "x-amz-website-redirect-location", "/x"),
     ("PutObject", "x-amz-write-offset-bytes", "8"),
     ("CopyObject CreateMultipartUpload", "x-amz-meta-snowball-auto-extract", "true"),
     ("PutObject", "x-amz-rename-source", "/x"),
