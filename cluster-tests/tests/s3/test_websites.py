@@ -24,6 +24,8 @@ RULES = [
 @pytest.fixture(scope="module")
 def server():
     variables = {
+        "SARSEN_DOMAIN": "example.test",
+        "SARSEN_PROMETHEUS_AUTH_TYPE": "public",
         "SARSEN_TRUSTED_PROXIES": "127.0.0.1",
         "SARSEN_BROWSER_REDIRECT_URL": "https://console.corp.test",
         "SARSEN_SERVER_URL": "https://s3.corp.test",
