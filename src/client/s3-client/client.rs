@@ -33,6 +33,7 @@ use crate::request::{ApiRequest, ApiResponse, MAX_XML_LEN};
 use crate::resolver::{HostOverride, Resolver};
 use crate::responder::Responder;
 use crate::sse::SseRules;
+use crate::tls::explain_error;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long sent data may remain unacknowledged before the connection is dropped.
@@ -582,7 +583,8 @@ impl S3Client {
     ) -> Result<Response<Incoming>, (String, bool)> {
         let Some(connect) = &self.transport.in_memory else {
             let response = self.client.request(request).await;
-            return response.map_err(|error| (root_cause(&error), error.is_connect()));
+            return response
+                .map_err(|error| (explain_error(root_cause(&error)), error.is_connect()));
         };
         let failed = |error: hyper::Error| (root_cause(&error), false);
         let (mut sender, connection) = handshake(TokioIo::new(connect())).await.map_err(failed)?;

@@ -189,6 +189,10 @@ impl ApiResponse {
             api_error.message = match self.status {
                 StatusCode::NOT_FOUND => "The resource does not exist".to_owned(),
                 StatusCode::FORBIDDEN => "Access denied".to_owned(),
+                // The TLS layers of Sarsen and MinIO respond without the usual headers.
+                StatusCode::BAD_REQUEST if self.header("date").is_empty() => {
+                    "The port seems to require TLS; try https:// in the URL".to_owned()
+                }
                 status => format!("The server returned {status}"),
             };
         }

@@ -24,11 +24,33 @@ pub fn tls_config(verification: TlsVerification, ca_dir: &Path) -> Result<Client
     let verifier = match verification {
         TlsVerification::Enabled => {
             let system_certs = rustls_native_certs::load_native_certs().certs;
-            CertVerifier::new(load_certs(ca_dir)?, system_certs)
+            CertVerifier::new([load_certs(ca_dir)?, system_certs].concat())
         }
         TlsVerification::Disabled => CertVerifier::accept_any(),
     };
     Ok(http_client::tls_config(verifier))
+}
+
+/// Replaces the TLS library's message for common configuration mistakes.
+pub(crate) fn explain_error(reason: String) -> String {
+    let explanations = [
+        (
+            "InvalidContentType",
+            "the port does not use TLS; try http:// in the URL",
+        ),
+        (
+            "CaUsedAsEndEntity",
+            "its self-signed certificate is not trusted",
+        ),
+        (
+            "UnknownIssuer",
+            "its certificate is not signed by a trusted CA",
+        ),
+    ];
+    let known = explanations
+        .into_iter()
+        .find(|(name, _)| reason.contains(*name));
+    known.map_or(reason, |(_, explanation)| explanation.to_owned())
 }
 
 /// Loads all PEM certificates in a directory.

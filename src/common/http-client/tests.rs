@@ -9,7 +9,7 @@ use super::*;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn client(timeout: Duration) -> Client {
-    let tls = tls_config(CertVerifier::new(Vec::new(), Vec::new()));
+    let tls = tls_config(CertVerifier::new(Vec::new()));
     Client::new(tls, timeout).unwrap()
 }
 

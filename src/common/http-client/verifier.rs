@@ -24,23 +24,20 @@ pub struct CertVerifier {
     provider: Arc<CryptoProvider>,
     checks: Checks,
     roots: Option<Arc<WebPkiServerVerifier>>,
-    /// Certificates that the user trusts. As with `mc`, these can be CAs or server certificates.
-    user_certs: Vec<CertificateDer<'static>>,
+    /// CAs or server certificates, from the user or the system.
+    trusted: Vec<CertificateDer<'static>>,
 }
 
 impl CertVerifier {
-    /// Creates a verifier that trusts both lists as root CAs.
+    /// Creates a verifier that trusts these certificates as root CAs.
     ///
-    /// A server may also present one of `user_certs` itself, in which case only the host name and
+    /// A server may also present one of `trusted` itself, in which case only the host name and
     /// the validity period are checked. Self-signed certificates from `openssl req -x509` are
     /// marked as CAs, so normal validation would reject them.
-    pub fn new(
-        user_certs: Vec<CertificateDer<'static>>,
-        system_certs: Vec<CertificateDer<'static>>,
-    ) -> Self {
+    pub fn new(trusted: Vec<CertificateDer<'static>>) -> Self {
         let provider = Arc::new(default_provider());
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(user_certs.iter().cloned().chain(system_certs));
+        roots.add_parsable_certificates(trusted.iter().cloned());
         let roots =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider));
         Self {
@@ -48,7 +45,7 @@ impl CertVerifier {
             checks: Checks::ChainAndName,
             // Building fails without any roots. No certificate is trusted then.
             roots: roots.build().ok(),
-            user_certs,
+            trusted,
         }
     }
 
@@ -56,15 +53,15 @@ impl CertVerifier {
     pub fn accept_any() -> Self {
         Self {
             checks: Checks::None,
-            ..Self::new(Vec::new(), Vec::new())
+            ..Self::new(Vec::new())
         }
     }
 
     /// Creates a verifier that accepts the certificates of these CAs for any host name.
-    pub fn accept_any_name(user_certs: Vec<CertificateDer<'static>>) -> Self {
+    pub fn accept_any_name(trusted: Vec<CertificateDer<'static>>) -> Self {
         Self {
             checks: Checks::Chain,
-            ..Self::new(user_certs, Vec::new())
+            ..Self::new(trusted)
         }
     }
 }
@@ -82,7 +79,7 @@ impl ServerCertVerifier for CertVerifier {
             return Ok(ServerCertVerified::assertion());
         }
         let roots = self.roots.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-        if self.user_certs.contains(certificate) {
+        if self.trusted.contains(certificate) {
             if self.checks == Checks::ChainAndName {
                 verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
             }
@@ -149,7 +146,7 @@ mod tests {
             params.not_before = date_time_ymd(1970, 1, 10);
             params.not_after = date_time_ymd(1970, 1, 20);
             let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
-            let verifier = CertVerifier::new(vec![certificate.der().clone()], Vec::new());
+            let verifier = CertVerifier::new(vec![certificate.der().clone()]);
             for (name, day, is_valid) in [
                 ("host", 5, false),
                 ("host", 15, true),
@@ -185,6 +182,6 @@ mod tests {
         };
         assert!(accepts(CertVerifier::accept_any_name(ca.clone())));
         assert!(!accepts(CertVerifier::accept_any_name(other_ca)));
-        assert!(!accepts(CertVerifier::new(ca, Vec::new())));
+        assert!(!accepts(CertVerifier::new(ca)));
     }
 }

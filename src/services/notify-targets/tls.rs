@@ -94,7 +94,7 @@ impl TlsSettings {
             Some(file) if self.skip_name => {
                 Some(CertVerifier::accept_any_name(file.read_certificates()?))
             }
-            Some(file) => Some(CertVerifier::new(file.read_certificates()?, Vec::new())),
+            Some(file) => Some(CertVerifier::new(file.read_certificates()?)),
             None => None,
         };
         if let Some(verifier) = verifier {

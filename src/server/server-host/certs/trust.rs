@@ -19,7 +19,7 @@ use crate::certs::details::{CertInfo, Purpose};
 
 /// Builds a TLS client configuration that trusts the CAs in `ca_paths`. Missing paths are ignored.
 pub fn client_config(ca_paths: &[PathBuf]) -> ClientConfig {
-    tls_config(CertVerifier::new(load_certificates(ca_paths), Vec::new()))
+    tls_config(CertVerifier::new(load_certificates(ca_paths)))
 }
 
 /// Like [`client_config`], with a client certificate for mutual TLS.
