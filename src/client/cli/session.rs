@@ -35,6 +35,30 @@ pub(crate) enum Resource {
 }
 
 impl Session {
+    /// Runs `action` for each argument. A failure is printed, and does not stop the others.
+    pub(crate) async fn for_each(
+        &self,
+        arguments: &[String],
+        mut action: impl AsyncFnMut(&str) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut failed = 0;
+        for argument in arguments {
+            match action(argument.as_str()).await {
+                Ok(()) => {}
+                Err(error @ Error::Output(_)) => return Err(error),
+                Err(Error::PartialFailure(count)) => failed += count,
+                Err(error) => {
+                    self.output.print_error(&self.program, &error);
+                    failed += 1;
+                }
+            }
+        }
+        match failed {
+            0 => Ok(()),
+            failed => Err(Error::PartialFailure(failed)),
+        }
+    }
+
     /// Parses a local or remote path.
     pub(crate) fn parse_location(&self, text: &str) -> Location {
         Location::parse(text, |name| self.config.alias(name).is_some())

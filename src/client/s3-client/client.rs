@@ -428,6 +428,15 @@ impl S3Client {
         }
     }
 
+    /// Returns the `Location` header of the response to `request`, if there is one.
+    pub async fn find_redirect(&self, request: &ApiRequest) -> Option<String> {
+        let (response, _) = self
+            .round_trip(request, &self.region(""), Read::Buffered)
+            .await
+            .ok()?;
+        Some(response.header("location").to_owned()).filter(|url| !url.is_empty())
+    }
+
     /// Sends a request whose response is a stream of JSON lines.
     pub async fn send_streaming(&self, request: &ApiRequest) -> Result<JsonLines, Error> {
         let mut redirected = false;

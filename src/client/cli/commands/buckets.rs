@@ -38,7 +38,7 @@ pub(crate) struct MbArgs {
 
 impl MbArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        for path in &self.paths {
+        let create = async |path: &str| {
             let region = match session.parse_location(path) {
                 // Require an explicit local path, so that a mistyped alias does not create a
                 // directory.
@@ -53,9 +53,9 @@ impl MbArgs {
             let record = json!({ "bucket": path, "region": region });
             session
                 .output
-                .print(record, format!("Bucket created successfully `{path}`."))?;
-        }
-        Ok(())
+                .print(record, format!("Bucket created successfully `{path}`."))
+        };
+        session.for_each(&self.paths, create).await
     }
 
     /// Creates the bucket, and a folder marker if the path has a key. Returns the region.
@@ -115,7 +115,7 @@ pub(crate) struct RbArgs {
 
 impl RbArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        for path in &self.paths {
+        let remove = async |path: &str| {
             let target = session.parse_remote(path)?;
             let client = session.client(&target.alias)?;
             let buckets = match (target.bucket.as_str(), self.force && self.dangerous) {
@@ -154,7 +154,8 @@ impl RbArgs {
                     .output
                     .print(record, format!("Removed `{bucket}` successfully."))?;
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        session.for_each(&self.paths, remove).await
     }
 }

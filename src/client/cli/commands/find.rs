@@ -336,7 +336,7 @@ impl DuArgs {
         } else {
             self.depth.saturating_sub(1)
         };
-        for path in &self.paths {
+        let summarize = async |path: &str| {
             let folder = session.parse_location(path);
             for root in search_roots(session, &folder).await? {
                 // Bytes and object count per folder.
@@ -359,8 +359,9 @@ impl DuArgs {
                 }
                 self.print_totals(session, &root, &totals)?;
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        session.for_each(&self.paths, summarize).await
     }
 
     /// Prints the totals, with subfolders before their parent.
@@ -405,17 +406,24 @@ pub(crate) struct TreeArgs {
     depth: usize,
     #[command(flatten)]
     when: RewindArgs,
-    /// ALIAS/BUCKET/FOLDER, or a directory.
-    #[arg(value_name = "PATH")]
-    folder: String,
+    /// ALIAS, ALIAS/BUCKET/FOLDER, or directories.
+    #[arg(value_name = "PATH", required = true)]
+    paths: Vec<String>,
 }
 
 impl TreeArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let print = async |path: &str| self.print_tree(session, path).await;
+        session.for_each(&self.paths, print).await
+    }
+
+    async fn print_tree(&self, session: &Session, path: &str) -> Result<(), Error> {
         if session.output.json {
-            return LsArgs::for_tree(self.folder, self.when).run(session).await;
+            return LsArgs::for_tree(path.to_owned(), self.when)
+                .run(session)
+                .await;
         }
-        let root = session.parse_location(&self.folder);
+        let root = session.parse_location(path);
         let line = session.output.bold(&root);
         // Entries left to print, each with its line and the indentation of its children.
         let mut stack = vec![(root, line, String::new(), 0, EntryKind::Folder)];
@@ -425,11 +433,22 @@ impl TreeArgs {
                 continue;
             }
             let mut entries = Vec::new();
-            let mut list =
-                session.list_with_mode(&location, self.when.list_mode(), Depth::Shallow)?;
-            while let Some(entry) = list.next().await? {
-                if entry.kind == EntryKind::Folder || self.files {
-                    entries.push(entry);
+            if let Location::Remote(server) = &location
+                && server.bucket.is_empty()
+            {
+                let buckets = session.client(&server.alias)?.list_buckets().await?;
+                entries.extend(buckets.into_iter().map(|(name, _)| ListEntry {
+                    name,
+                    kind: EntryKind::Folder,
+                    ..ListEntry::default()
+                }));
+            } else {
+                let mut list =
+                    session.list_with_mode(&location, self.when.list_mode(), Depth::Shallow)?;
+                while let Some(entry) = list.next().await? {
+                    if entry.kind == EntryKind::Folder || self.files {
+                        entries.push(entry);
+                    }
                 }
             }
             for (from_end, entry) in entries.into_iter().rev().enumerate() {

@@ -59,12 +59,13 @@ impl LsArgs {
 
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let mut total = Total::default();
-        for path in &self.paths {
+        let list = async |path: &str| {
             self.list_path(session, &session.parse_location(path), &mut total)
-                .await?;
-        }
+                .await
+        };
+        let result = session.for_each(&self.paths, list).await;
         if !self.summarize {
-            return Ok(());
+            return result;
         }
         let Total { count, size: bytes } = total;
         let record = json!({ "totalObjects": count, "totalSize": bytes });
@@ -74,7 +75,8 @@ impl LsArgs {
                 "\nTotal Size: {}\nTotal Objects: {count}",
                 format_size(bytes)
             ),
-        )
+        )?;
+        result
     }
 
     fn depth(&self) -> Depth {

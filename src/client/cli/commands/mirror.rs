@@ -189,7 +189,13 @@ impl MirrorArgs {
                 target,
                 cache,
             };
-            folder.run(&mut copies).await?;
+            match folder.run(&mut copies).await {
+                Err(error) if folders.len() > 1 => {
+                    copies.drain().await;
+                    copies.report_failure(&error);
+                }
+                result => result?,
+            }
         }
         copies.finish().await
     }

@@ -55,6 +55,7 @@ pub(crate) struct CatArgs {
 
 impl CatArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        // Stop at the first error, as `mc` does, so that the output has no gap.
         for path in &self.paths {
             if let Some(number) = self.part_number {
                 let location = session.parse_location(path);
@@ -107,7 +108,7 @@ pub(crate) struct HeadArgs {
 
 impl HeadArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        for path in &self.paths {
+        let print_head = async |path: &str| {
             let mut stream =
                 open_stream(session, path, self.version_id.as_deref(), self.when, |_| 0).await?;
             let mut remaining = self.lines;
@@ -119,8 +120,9 @@ impl HeadArgs {
                     remaining -= usize::from(line.ends_with(b"\n"));
                 }
             }
-        }
-        Ok(stdout().flush()?)
+            Ok(stdout().flush()?)
+        };
+        session.for_each(&self.paths, print_head).await
     }
 }
 
@@ -224,7 +226,7 @@ pub(crate) struct StatArgs {
 
 impl StatArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        for path in &self.paths {
+        let stat = async |path: &str| {
             let location = session.parse_location(path);
             if let Location::Remote(remote) = &location
                 && remote.key.is_empty()
@@ -232,7 +234,7 @@ impl StatArgs {
                 && self.history.list_mode() == ListMode::Objects
             {
                 self.stat_buckets(session, remote).await?;
-                continue;
+                return Ok(());
             }
             if let (Location::Remote(target), true) = (&location, self.no_list) {
                 let object = RemoteObject::stat(
@@ -241,7 +243,7 @@ impl StatArgs {
                     self.version_id.clone(),
                 );
                 print_stat(session, Resource::Object(object.await?), base_name(path)).await?;
-                continue;
+                return Ok(());
             }
             let version = self.version_id.as_deref();
             for resource in session
@@ -255,8 +257,9 @@ impl StatArgs {
                     resource => print_stat(session, resource, base_name(path)).await?,
                 }
             }
-        }
-        Ok(())
+            Ok(())
+        };
+        session.for_each(&self.paths, stat).await
     }
 
     /// Prints one bucket, or all buckets if `target` is a bare alias.

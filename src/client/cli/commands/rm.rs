@@ -80,25 +80,22 @@ impl RmArgs {
             let lines: Result<Vec<String>, _> = stdin().lock().lines().collect();
             self.paths.extend(lines.map_err(Error::Input)?);
         }
-        let mut failed = 0;
-        for path in &self.paths {
-            let result = match session.parse_local(path) {
-                _ if self.purge => purge(session, &session.parse_remote(path)?).await,
-                Some(file) => self.remove_file(session, &file),
+        let remove = async |path: &str| {
+            let mut failed = 0;
+            match session.parse_local(path) {
+                _ if self.purge => purge(session, &session.parse_remote(path)?).await?,
+                Some(file) => self.remove_file(session, &file)?,
                 None => {
-                    let remote = session.parse_remote(path)?;
-                    self.remove(session, &remote, &mut failed).await
+                    self.remove(session, &session.parse_remote(path)?, &mut failed)
+                        .await?
                 }
-            };
-            if let Err(error) = result {
-                session.output.print_error(&session.program, &error);
-                failed += 1;
             }
-        }
-        match failed {
-            0 => Ok(()),
-            failed => Err(Error::PartialFailure(failed)),
-        }
+            match failed {
+                0 => Ok(()),
+                failed => Err(Error::PartialFailure(failed)),
+            }
+        };
+        session.for_each(&self.paths, remove).await
     }
 
     /// Removes a local file or symbolic link. Directories are refused, because a path with an

@@ -73,23 +73,26 @@ pub(crate) struct ShareArgs {
 
 impl ShareCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (kind, shares) = match self {
+        let mut shares = Shares::new();
+        let (kind, result) = match self {
             Self::Download {
                 args,
                 recursive,
                 version_id,
             } => {
-                let mut objects = args.targets(session)?;
-                if recursive {
-                    objects = list_objects(session, &objects).await?;
-                } else {
-                    check_exist(session, &objects, version_id.as_deref()).await?;
-                }
-                (
-                    "download",
-                    args.share_downloads(session, &objects, version_id.as_deref())
-                        .await?,
-                )
+                let version = version_id.as_deref();
+                let share = async |path: &str| {
+                    let (_, target) = session.resolve_bucket(path)?;
+                    let objects = if recursive {
+                        list_objects(session, &target).await?
+                    } else {
+                        check_exists(session, &target, version).await?;
+                        vec![target]
+                    };
+                    shares.extend(args.share_downloads(session, &objects, version).await?);
+                    Ok(())
+                };
+                ("download", session.for_each(&args.paths, share).await)
             }
             Self::Upload {
                 args,
@@ -101,18 +104,20 @@ impl ShareCommand {
                 } else {
                     KeyMatch::Exact
                 };
-                (
-                    "upload",
-                    args.share_uploads(session, key_match, content_type.as_deref())
-                        .await?,
-                )
+                let share = async |path: &str| {
+                    shares.extend([args
+                        .share_upload(session, path, key_match, content_type.as_deref())
+                        .await?]);
+                    Ok(())
+                };
+                ("upload", session.for_each(&args.paths, share).await)
             }
             Self::Link(command) => return command.run(session).await,
             Self::List { kind } => return list(session, &kind),
         };
         // The shares are valid even if the history cannot be saved.
         let _ = save_history(&history_path(session, kind), shares);
-        Ok(())
+        result
     }
 }
 
@@ -137,13 +142,6 @@ pub(super) async fn presign_download(
 type Shares = Map<String, Value>;
 
 impl ShareArgs {
-    fn targets(&self, session: &Session) -> Result<Vec<RemotePath>, Error> {
-        self.paths
-            .iter()
-            .map(|path| Ok(session.resolve_bucket(path)?.1))
-            .collect()
-    }
-
     async fn share_downloads(
         &self,
         session: &Session,
@@ -160,32 +158,30 @@ impl ShareArgs {
         Ok(shares)
     }
 
-    async fn share_uploads(
+    async fn share_upload(
         &self,
         session: &Session,
+        path: &str,
         key_match: KeyMatch,
         content_type: Option<&str>,
-    ) -> Result<Shares, Error> {
-        let mut shares = Shares::new();
-        for target in &self.targets(session)? {
-            if matches!(key_match, KeyMatch::Exact) {
-                require_object(target)?;
-            }
-            let form = PresignedPost {
-                target,
-                key_match,
-                content_type,
-                lifetime: self.expire,
-            };
-            let alias = session.config.alias(&target.alias).unwrap_or_default();
-            let command = form
-                .curl_command(&*session.client(&target.alias)?, &alias)
-                .await?;
-            let details =
-                self.print_new_share(session, target, &command, "contentType", content_type)?;
-            shares.insert(command, details);
+    ) -> Result<(String, Value), Error> {
+        let target = &session.resolve_bucket(path)?.1;
+        if matches!(key_match, KeyMatch::Exact) {
+            require_object(target)?;
         }
-        Ok(shares)
+        let form = PresignedPost {
+            target,
+            key_match,
+            content_type,
+            lifetime: self.expire,
+        };
+        let alias = session.config.alias(&target.alias).unwrap_or_default();
+        let command = form
+            .curl_command(&*session.client(&target.alias)?, &alias)
+            .await?;
+        let details =
+            self.print_new_share(session, target, &command, "contentType", content_type)?;
+        Ok((command, details))
     }
 
     /// Prints a new share and returns its history entry, which includes the extra field `name`.
@@ -223,30 +219,25 @@ fn require_object(target: &RemotePath) -> Result<(), Error> {
 
 /// Fails if an object is missing. Other errors are ignored: an SSE-C object cannot be inspected
 /// without its key, but can be shared.
-async fn check_exist(
+async fn check_exists(
     session: &Session,
-    objects: &[RemotePath],
+    object: &RemotePath,
     version: Option<&str>,
 ) -> Result<(), Error> {
-    for object in objects {
-        match session
-            .stat(&Location::Remote(object.clone()), version)
-            .await
-        {
-            Err(error) if error.is_not_found() => return Err(error),
-            _ => {}
-        }
+    match session
+        .stat(&Location::Remote(object.clone()), version)
+        .await
+    {
+        Err(error) if error.is_not_found() => Err(error),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
-async fn list_objects(session: &Session, folders: &[RemotePath]) -> Result<Vec<RemotePath>, Error> {
+async fn list_objects(session: &Session, folder: &RemotePath) -> Result<Vec<RemotePath>, Error> {
     let mut objects = Vec::new();
-    for folder in folders {
-        let mut list = session.list(&Location::Remote(folder.clone()), Depth::Recursive)?;
-        while let Some(entry) = list.next().await? {
-            objects.push(folder.join(&entry.name));
-        }
+    let mut list = session.list(&Location::Remote(folder.clone()), Depth::Recursive)?;
+    while let Some(entry) = list.next().await? {
+        objects.push(folder.join(&entry.name));
     }
     Ok(objects)
 }

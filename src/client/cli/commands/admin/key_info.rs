@@ -180,7 +180,7 @@ pub(crate) struct KeyInfoArgs {
 impl KeyInfoArgs {
     pub(crate) async fn run(self, session: &Session, path: &str) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        for name in &self.names {
+        let show = async |name: &str| {
             let request = |path| {
                 AdminRequest::new(&client, Method::GET, path)
                     .query("accessKey", name)
@@ -196,9 +196,9 @@ impl KeyInfoArgs {
                 }
                 response => response,
             }?;
-            self.print(session, name, info, record)?;
-        }
-        Ok(())
+            self.print(session, name, info, record)
+        };
+        session.for_each(&self.names, show).await
     }
 
     fn print(

@@ -135,14 +135,14 @@ async fn for_each_user(
     status: &str,
 ) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&users.alias)?.alias)?;
-    for name in &users.names {
+    let change = async |name: &str| {
         request(&client, name).send().await?;
         let record = json!({ "accessKey": name, "userStatus": status });
         session
             .output
-            .print(record, format!("{action} user `{name}` successfully."))?;
-    }
-    Ok(())
+            .print(record, format!("{action} user `{name}` successfully."))
+    };
+    session.for_each(&users.names, change).await
 }
 
 /// Generates a random secret key.

@@ -6,12 +6,14 @@ use admin_types::links::{
     CreateLinkRequest, CreatedLink, LinkInfo, LinkKind, LinkList, LinkTarget,
 };
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::AdminRequest;
+use http::{HeaderValue, Method};
+use s3_client::{AdminRequest, ApiRequest};
 use serde_json::json;
 
 use crate::commands::parse_duration;
+use crate::config::Alias;
 use crate::error::Error;
+use crate::output::Output;
 use crate::session::Session;
 
 /// Subcommands of `share link`.
@@ -58,7 +60,7 @@ pub(crate) struct CreateArgs {
     /// A note, which holders of the link can read.
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// The address of the web console. Without it, only the path of the link is printed.
+    /// The address of the web console (default: where the server redirects browsers).
     #[arg(long, value_name = "URL")]
     console_url: Option<String>,
 }
@@ -91,6 +93,19 @@ impl LinkCommand {
     }
 }
 
+/// Returns the URL to which the server redirects anonymous browsers, or `""`.
+async fn find_console_url(session: &Session, alias: &str, url: &str) -> Result<String, Error> {
+    let anonymous = session.new_client(alias, &Alias::new(url, "", ""))?;
+    let request = ApiRequest::service(Method::GET, "")
+        .header("accept", HeaderValue::from_static("text/html"));
+    let console_url = anonymous.find_redirect(&request).await;
+    if console_url.is_none() && !session.output.json {
+        let message = "the console's address is unknown: add --console-url for a complete link.";
+        Output::print_warning(&session.program, message);
+    }
+    Ok(console_url.unwrap_or_default())
+}
+
 impl CreateArgs {
     async fn run(self, session: &Session) -> Result<(), Error> {
         let path = session.parse_remote(&self.path)?;
@@ -100,7 +115,12 @@ impl CreateArgs {
         } else if path.key.is_empty() || path.key.ends_with('/') {
             LinkKind::Folder
         } else {
+            super::check_exists(session, &path, self.version_id.as_deref()).await?;
             LinkKind::Object
+        };
+        let base = match self.console_url {
+            Some(url) => url,
+            None => find_console_url(session, &path.alias, &client.url()).await?,
         };
         let body = CreateLinkRequest {
             target: LinkTarget {
@@ -114,7 +134,6 @@ impl CreateArgs {
         };
         let request = AdminRequest::new(&client, Method::POST, "share-links").json(&body);
         let created: CreatedLink = request.read_encrypted_json().await?;
-        let base = self.console_url.unwrap_or_default();
         let url = format!("{}/s/{}", base.trim_end_matches('/'), created.token);
         let mut record = json!(created);
         record["url"] = json!(url);
