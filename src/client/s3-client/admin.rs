@@ -17,6 +17,7 @@ use crate::request::ApiRequest;
 const ADMIN_API_PREFIX: &str = "minio/admin/v3/";
 
 /// Builder for an admin API request. Sending it fails if the alias has no credentials.
+#[derive(Clone)]
 pub struct AdminRequest<'a> {
     client: &'a S3Client,
     request: ApiRequest,

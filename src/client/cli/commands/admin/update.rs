@@ -242,16 +242,7 @@ impl<'a> RolloutClient<'a> {
             .gates
             .apply(request)
             .query("dry-run", &release.dry_run.to_string());
-        match status.downtime_warning.filter(|_| status.enabled) {
-            Some(warning) if release.dry_run || release.gates != GateArgs::default() => {
-                Output::print_warning(&self.session.program, &warning);
-            }
-            Some(warning) => {
-                confirm(&warning)?;
-                request = request.query("confirm", "true");
-            }
-            None => {}
-        }
+        let mut upload_notice = None;
         match &release.bundle {
             Some(url) if url.contains("://") => request = request.query("updateURL", url),
             Some(path) => {
@@ -259,13 +250,33 @@ impl<'a> RolloutClient<'a> {
                     fs::read(path).map_err(|error| Error::Usage(format!("`{path}`: {error}")))?;
                 release::Bundle::parse(&bundle)
                     .map_err(|error| Error::Usage(format!("`{path}`: {error}")))?;
-                self.print_progress(&format!(
+                upload_notice = Some(format!(
                     "Uploading {path} ({})",
                     format_size(bundle.len() as u64)
-                ))?;
+                ));
                 request = request.raw_body(bundle);
             }
             None => {}
+        }
+        match status.downtime_warning.filter(|_| status.enabled) {
+            Some(warning) if release.dry_run || release.gates != GateArgs::default() => {
+                Output::print_warning(&self.session.program, &warning);
+            }
+            Some(warning) => {
+                // The server checks that it has a release before it requires the confirmation.
+                if release.bundle.is_none() && status.available_version.is_none() {
+                    match request.clone().read_document().await {
+                        Err(error) if error.to_string().contains(&warning) => {}
+                        result => return self.show(result?, !release.no_wait).await,
+                    }
+                }
+                confirm(&warning)?;
+                request = request.query("confirm", "true");
+            }
+            None => {}
+        }
+        if let Some(notice) = upload_notice {
+            self.print_progress(&notice)?;
         }
         self.show(request.read_document().await?, !release.no_wait)
             .await
