@@ -9,6 +9,9 @@ pub(crate) use types::format_size;
 
 use crate::error::Error;
 
+const BOLD: &str = "\x1b[1m";
+const RESET: &str = "\x1b[0m";
+
 /// Prints results in the format that the user selected.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Output {
@@ -36,6 +39,7 @@ impl Output {
 
     /// Prints a line regardless of the output format.
     pub(crate) fn print_line(self, line: impl Display) -> Result<(), Error> {
+        let line = escape_for(&stdout(), line.to_string());
         match writeln!(stdout().lock(), "{line}") {
             Err(error) if self.ignore_broken_pipe && error.kind() == ErrorKind::BrokenPipe => {
                 Ok(())
@@ -48,14 +52,23 @@ impl Output {
     pub(crate) fn print_error(self, program: &str, error: &Error) {
         // A failure to print cannot be reported.
         let _ = if self.json {
-            writeln!(stdout(), "{}", error.to_json())
+            writeln!(
+                stdout(),
+                "{}",
+                escape_for(&stdout(), error.to_json().to_string())
+            )
         } else {
-            writeln!(stderr(), "{program}: <ERROR> {}", error.to_line())
+            writeln!(
+                stderr(),
+                "{program}: <ERROR> {}",
+                escape_for(&stderr(), error.to_line())
+            )
         };
     }
 
     /// Prints a warning to standard error, which leaves `--json` output intact.
     pub(crate) fn print_warning(program: &str, message: &str) {
+        let message = escape_for(&stderr(), message.to_owned());
         // A closed standard error must not fail the command.
         let _ = writeln!(stderr(), "{program}: <WARNING> {message}");
     }
@@ -68,11 +81,30 @@ impl Output {
     /// Formats `text` in bold if styling is enabled.
     pub(crate) fn bold(self, text: impl Display) -> String {
         if !self.no_color && !self.json && stdout().is_terminal() {
-            format!("\x1b[1m{text}\x1b[0m")
+            format!("{BOLD}{text}{RESET}")
         } else {
             text.to_string()
         }
     }
+}
+
+/// Escapes control characters if `stream` is a terminal, because keys and metadata are untrusted.
+/// Line breaks, tabs and the styling of [`Output::bold`] are kept. JSON stays valid.
+fn escape_for(stream: &impl IsTerminal, text: String) -> String {
+    let needs_escape = |ch: char| ch.is_control() && !matches!(ch, '\n' | '\t');
+    if !text.contains(needs_escape) || !stream.is_terminal() {
+        return text;
+    }
+    let mut escaped = String::new();
+    for (index, ch) in text.char_indices() {
+        let rest = &text[index..];
+        if needs_escape(ch) && !rest.starts_with(BOLD) && !rest.starts_with(RESET) {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(ch)));
+        } else {
+            escaped.push(ch);
+        }
+    }
+    escaped
 }
 
 /// Formats a timestamp as `2026-12-18 17:03:14 UTC`.
