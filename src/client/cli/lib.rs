@@ -27,6 +27,7 @@ mod delete;
 mod error;
 mod file_attrs;
 mod help;
+mod import;
 mod input;
 mod list;
 mod location;

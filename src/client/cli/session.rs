@@ -145,9 +145,6 @@ impl Session {
                  SECRET`"
             ))
         };
-        if alias.api.eq_ignore_ascii_case("s3v2") {
-            return Err(invalid(&"Signature Version 2 is not supported"));
-        }
         let endpoint = Endpoint {
             name: name.to_owned(),
             url: alias.url.clone(),

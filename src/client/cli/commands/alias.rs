@@ -4,14 +4,27 @@ use std::fs;
 use std::io::{Read, stdin};
 
 use clap::Subcommand;
+use clap::builder::PossibleValue;
 use http::Method;
 use s3_client::ApiRequest;
 use serde_json::json;
 
 use crate::config::{Alias, is_valid_alias};
 use crate::error::Error;
+use crate::import::Shape::Text;
+use crate::import::{self, Fields};
 use crate::input;
+use crate::output::Output;
 use crate::session::Session;
+
+const ALIAS_FIELDS: Fields = &[
+    ("url", Text),
+    ("accessKey", Text),
+    ("secretKey", Text),
+    ("sessionToken", Text),
+    ("api", Text),
+    ("path", Text),
+];
 
 /// Subcommands of `alias`.
 #[derive(Subcommand)]
@@ -28,11 +41,11 @@ pub(crate) enum AliasCommand {
         /// Secret key. Prompted for if omitted.
         #[arg(allow_hyphen_values = true)]
         secret_key: Option<String>,
-        /// Signature version.
-        #[arg(long = "api", value_name = "S3v4", value_parser = ["S3v4", "s3v4", "S3V4"], default_value = "S3v4", hide = true)]
-        _api: String,
+        /// Signature version for `mc`; this client always uses S3v4. Skips the connection test.
+        #[arg(long, value_parser = ["S3v4", "S3v2"], ignore_case = true)]
+        api: Option<String>,
         /// Whether to use path-style (on) or virtual-hosted-style (off) URLs.
-        #[arg(long, value_parser = ["auto", "on", "off"], default_value = "auto")]
+        #[arg(long, alias = "lookup", ignore_case = true, value_parser = path_styles(), default_value = "auto")]
         path: String,
     },
     /// List aliases and their credentials.
@@ -61,6 +74,15 @@ pub(crate) enum AliasCommand {
     },
 }
 
+/// Returns the values of `--path`. Their aliases are those of the older `--lookup`.
+fn path_styles() -> [PossibleValue; 3] {
+    [
+        PossibleValue::new("auto"),
+        PossibleValue::new("on").alias("path"),
+        PossibleValue::new("off").alias("dns"),
+    ]
+}
+
 /// The legacy `config host` form of `alias`.
 #[derive(Subcommand)]
 pub(crate) enum LegacyConfigCommand {
@@ -78,12 +100,17 @@ impl AliasCommand {
                 access_key,
                 secret_key,
                 path,
-                ..
+                api,
             } => {
                 let (access_key, secret_key) = read_credentials(access_key, secret_key)?;
                 let mut entry = Alias::new(&url, access_key.trim(), secret_key.trim());
-                entry.path = path;
-                set(session, alias, entry).await
+                let style = path_styles()
+                    .into_iter()
+                    .find(|style| style.matches(&path, true));
+                entry.path = style.map_or(path, |style| style.get_name().to_owned());
+                let should_test = api.is_none();
+                entry.api = api.unwrap_or(entry.api);
+                set(session, alias, entry, should_test).await
             }
             Self::Import { alias, file } => {
                 let text = match file.as_deref() {
@@ -95,11 +122,11 @@ impl AliasCommand {
                 };
                 let name = file.unwrap_or_else(|| "-".to_owned());
                 let text = text.map_err(Error::file(name.as_ref()))?;
-                let entry = serde_json::from_str(&text);
+                let entry = serde_json::from_value(import::parse(&text, ALIAS_FIELDS)?);
                 let entry = entry.map_err(|error| {
                     Error::Usage(format!("`{name}` is not a valid alias definition: {error}"))
                 })?;
-                set(session, alias, entry).await
+                set(session, alias, entry, false).await
             }
             Self::List { alias } => list(session, alias.as_deref()),
             Self::Remove { alias } => {
@@ -149,8 +176,13 @@ fn read_credentials(
     Ok((access_key, secret_key))
 }
 
-/// Saves an alias after checking that the server is reachable and accepts the credentials.
-async fn set(session: &mut Session, name: String, entry: Alias) -> Result<(), Error> {
+/// Saves an alias. With `should_test`, the server must be reachable and accept the credentials.
+async fn set(
+    session: &mut Session,
+    name: String,
+    entry: Alias,
+    should_test: bool,
+) -> Result<(), Error> {
     if !is_valid_alias(&name) {
         let rule = "a letter followed by letters, digits, `-` and `_`";
         return Err(Error::Usage(format!(
@@ -158,10 +190,16 @@ async fn set(session: &mut Session, name: String, entry: Alias) -> Result<(), Er
         )));
     }
     let client = session.new_client(&name, &entry)?;
-    match client.send(&ApiRequest::service(Method::GET, "")).await {
-        // Valid credentials may lack permission to list buckets.
-        Err(error) if error.code() != "AccessDenied" => return Err(error.into()),
-        _ => {}
+    if should_test {
+        match client.send(&ApiRequest::service(Method::GET, "")).await {
+            // Valid credentials may lack permission to list buckets.
+            Err(error) if error.code() != "AccessDenied" => return Err(error.into()),
+            _ => {}
+        }
+    }
+    if entry.api.eq_ignore_ascii_case("s3v2") {
+        let message = "this client signs with S3v4, which Sarsen, MinIO and AWS all accept.";
+        Output::print_warning(&session.program, message);
     }
     let record = json!({ "alias": name, "URL": entry.url, "accessKey": entry.access_key, "secretKey": entry.secret_key, "api": entry.api, "path": entry.path });
     session

@@ -234,13 +234,7 @@ async fn import(target: &Target, session: &Session) -> Result<(), Error> {
         return Err(Error::Usage(message.to_owned()));
     }
     let text = read_to_string(stdin()).map_err(Error::Input)?;
-    let config: Value = serde_json::from_str(&text)
-        .map_err(|error| Error::Usage(format!("the input is not valid JSON: {error}")))?;
-    let rules = config["Rules"].as_array().filter(|rules| !rules.is_empty());
-    let rules = rules.ok_or_else(|| {
-        let message = "the input has no `Rules`; to remove all, use `ilm rule rm --all --force`";
-        Error::Usage(message.to_owned())
-    })?;
+    let rules = &document::parse_rules(&text)?;
     if target.dry_run {
         return dry_run::run(session, path, rules).await;
     }

@@ -4,11 +4,81 @@
 //! extensions that other servers support.
 
 use s3_types::{Document, Element};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::error::Error;
+use crate::import::Shape::{Date, Flag, List, Number, Object, Positive, Text};
+use crate::import::{self, Fields, TAGS, is_empty};
 
 pub(super) const ROOT: &str = "LifecycleConfiguration";
+
+const AND: Fields = &[
+    ("Prefix", Text),
+    ("Tag|Tags", TAGS),
+    ("ObjectSizeGreaterThan", Number),
+    ("ObjectSizeLessThan", Positive),
+];
+const FILTER: Fields = &[AND[0], AND[1], AND[2], AND[3], ("And", Object(AND))];
+const EXPIRATION: Fields = &[
+    ("Days", Positive),
+    ("Date", Date),
+    ("ExpiredObjectDeleteMarker|DeleteMarker", Flag),
+    ("ExpiredObjectAllVersions", Flag),
+];
+const NEWER_VERSIONS: &str = "NewerNoncurrentVersions|MaxNoncurrentVersions";
+const RULE: Fields = &[
+    ("ID", Text),
+    ("Status", Text),
+    ("Prefix", Text),
+    ("Filter|RuleFilter", Object(FILTER)),
+    ("Expiration", Object(EXPIRATION)),
+    (
+        "NoncurrentVersionExpiration",
+        Object(&[("NoncurrentDays", Positive), (NEWER_VERSIONS, Positive)]),
+    ),
+    (
+        "AbortIncompleteMultipartUpload",
+        Object(&[("DaysAfterInitiation", Positive)]),
+    ),
+    ("DelMarkerExpiration", Object(&[("Days", Positive)])),
+    (
+        "AllVersionsExpiration",
+        Object(&[("Days", Positive), ("DeleteMarker", Flag)]),
+    ),
+    (
+        "Transition|Transitions",
+        List(&[("Days", Number), ("Date", Date), ("StorageClass", Text)]),
+    ),
+    (
+        "NoncurrentVersionTransition|NoncurrentVersionTransitions",
+        List(&[
+            ("NoncurrentDays", Number),
+            (NEWER_VERSIONS, Positive),
+            ("StorageClass", Text),
+        ]),
+    ),
+];
+
+/// Returns the rules in a document of `mc` or the AWS CLI. The server validates the values.
+pub(super) fn parse_rules(text: &str) -> Result<Vec<Value>, Error> {
+    let config = import::parse(text, &[("Rules", List(RULE))])?;
+    let mut rules = config["Rules"].as_array().cloned().ok_or_else(|| {
+        let message = "the input has no `Rules`; to remove all, use `ilm rule rm --all --force`";
+        Error::Usage(message.to_owned())
+    })?;
+    // Day 0 is valid for a transition, but without a storage class there is none.
+    let unset = [json!([{ "Days": 0 }]), json!([{ "NoncurrentDays": 0 }])];
+    for rule in rules.iter_mut().filter_map(Value::as_object_mut) {
+        rule.retain(|_, action| !unset.contains(action));
+        if let Some(filter) = rule.get_mut("Filter")
+            && filter["And"].is_null()
+            && (filter.as_object().map_or(0, Map::len) > 1 || filter["Tag"][1].is_object())
+        {
+            *filter = json!({ "And": filter.take() });
+        }
+    }
+    Ok(rules)
+}
 
 /// Returns the rules of a configuration.
 pub(super) fn rules_from_xml(root: &Element) -> Vec<Value> {
@@ -57,9 +127,9 @@ pub(super) fn rules_to_xml(rules: &[Value]) -> Result<String, Error> {
             fields
                 .iter()
                 .for_each(|(name, value)| write_field(xml, name, value));
-            // S3 requires one of the two.
+            // S3 requires one of the two, and minio-java cannot parse a filter without children.
             if is_empty(&rule["Filter"]) && is_empty(&rule["Prefix"]) {
-                xml.text("Filter", "");
+                xml.element("Filter", |filter| filter.text("Prefix", ""));
             }
         });
     }
@@ -81,18 +151,11 @@ fn write_field(document: &mut Document, name: &str, value: &Value) {
             fields
                 .iter()
                 .for_each(|(name, value)| write_field(xml, name, value));
+            if name == "Tag" && !fields.contains_key("Value") {
+                xml.text("Value", "");
+            }
         }),
         scalar => document.unescaped_text(name, scalar),
-    }
-}
-
-fn is_empty(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.iter().all(is_empty),
-        Value::Object(fields) => fields.values().all(is_empty),
-        Value::Bool(_) | Value::Number(_) => false,
     }
 }
 

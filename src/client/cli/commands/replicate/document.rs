@@ -5,6 +5,29 @@ use s3_types::ReplicationRule;
 use serde_json::{Value, json};
 
 use crate::error::Error;
+use crate::import::Shape::{List, Number, Object, Text};
+use crate::import::{self, Fields, Shape, TAGS};
+
+const SWITCH: Shape = Object(&[("Status", Text)]);
+const AND: Fields = &[("Prefix", Text), ("Tag|Tags", TAGS)];
+const RULE: Fields = &[
+    ("ID", Text),
+    ("Status", Text),
+    ("Priority", Number),
+    ("Prefix", Text),
+    ("Filter", Object(&[AND[0], AND[1], ("And", Object(AND))])),
+    (
+        "Destination",
+        Object(&[("Bucket", Text), ("StorageClass", Text)]),
+    ),
+    ("DeleteMarkerReplication", SWITCH),
+    ("DeleteReplication", SWITCH),
+    ("ExistingObjectReplication", SWITCH),
+    (
+        "SourceSelectionCriteria",
+        Object(&[("ReplicaModifications", SWITCH)]),
+    ),
+];
 
 pub(super) fn to_json(rule: &ReplicationRule) -> Value {
     let name = |is_on| if is_on { "Enabled" } else { "Disabled" };
@@ -38,50 +61,69 @@ pub(super) fn to_json(rule: &ReplicationRule) -> Value {
 
 /// Parses an exported configuration. The server validates the values.
 pub(super) fn parse_rules(text: &str) -> Result<Vec<ReplicationRule>, Error> {
-    let config: Value = serde_json::from_str(text)
-        .map_err(|error| Error::Usage(format!("the input is not valid JSON: {error}")))?;
-    let rules = array_items(&config["Rules"])
-        .map(parse_rule)
-        .collect::<Option<Vec<_>>>();
-    rules.filter(|rules| !rules.is_empty()).ok_or_else(|| {
+    let config = import::parse(text, &[("Rules", List(RULE)), ("Role", Text)])?;
+    if config["Rules"].is_null() {
         let message = "the input has no valid `Rules`; use the format of `replicate export`";
-        Error::Usage(message.to_owned())
-    })
+        return Err(Error::Usage(message.to_owned()));
+    }
+    // Old MinIO releases name their only target in `Role`.
+    let target = config["Role"]
+        .as_str()
+        .filter(|role| role.starts_with("arn:minio:"));
+    let rules = array_items(&config["Rules"]).enumerate();
+    rules
+        .map(|(index, rule)| parse_rule(rule, index, target))
+        .collect()
 }
 
-fn parse_rule(rule: &Value) -> Option<ReplicationRule> {
-    let is_on = |option: &Value| match str_field(option, "Status") {
-        "Enabled" => Some(true),
-        "Disabled" | "" => Some(false),
-        _ => None,
+fn parse_rule(rule: &Value, index: usize, target: Option<&str>) -> Result<ReplicationRule, Error> {
+    let invalid =
+        |field: &str, problem: &str| Error::Usage(format!("`Rules[{index}].{field}` {problem}"));
+    let is_on = |field: &str| match field
+        .split('.')
+        .fold(rule, |parent, name| &parent[name])
+        .as_str()
+    {
+        Some("Enabled") => Ok(true),
+        Some("Disabled") | None => Ok(false),
+        _ => Err(invalid(field, "must be Enabled or Disabled")),
     };
     let filter = &rule["Filter"];
     let destination = &rule["Destination"];
-    let tags = array_items(&filter["And"]["Tag"]).chain([&filter["Tag"]]);
+    let tags = array_items(&filter["And"]["Tag"]).chain(array_items(&filter["Tag"]));
     let tags = tags.map(|tag| {
         (
             str_field(tag, "Key").to_owned(),
             str_field(tag, "Value").to_owned(),
         )
     });
-    let prefixes = [filter, &filter["And"], rule].map(|parent| str_field(parent, "Prefix"));
-    Some(ReplicationRule {
+    let tags: Vec<(String, String)> = tags.collect();
+    if tags.iter().any(|(key, _)| key.is_empty()) {
+        return Err(invalid("Filter", "has a tag without a Key"));
+    }
+    let mut prefixes = [filter, &filter["And"], rule]
+        .into_iter()
+        .filter_map(|parent| parent["Prefix"].as_str());
+    let prefix = prefixes.next().unwrap_or_default();
+    if prefixes.any(|other| other != prefix) {
+        return Err(invalid("Prefix", "is given twice, with different values"));
+    }
+    let priority = rule["Priority"].as_u64().unwrap_or_default();
+    Ok(ReplicationRule {
         id: str_field(rule, "ID").to_owned(),
-        enabled: is_on(rule)?,
-        priority: rule
-            .get("Priority")
-            .map_or(Some(0), |priority| priority.as_u64()?.try_into().ok())?,
-        prefix: prefixes
-            .into_iter()
-            .find(|prefix| !prefix.is_empty())
-            .unwrap_or_default()
+        enabled: is_on("Status")?,
+        priority: priority
+            .try_into()
+            .map_err(|_| invalid("Priority", "is too large"))?,
+        prefix: prefix.to_owned(),
+        tags,
+        target: target
+            .unwrap_or(str_field(destination, "Bucket"))
             .to_owned(),
-        tags: tags.filter(|(key, _)| !key.is_empty()).collect(),
-        target: str_field(destination, "Bucket").to_owned(),
         storage_class: destination["StorageClass"].as_str().map(str::to_owned),
-        delete_markers: is_on(&rule["DeleteMarkerReplication"])?,
-        deletes: is_on(&rule["DeleteReplication"])?,
-        existing_objects: is_on(&rule["ExistingObjectReplication"])?,
-        replica_modifications: is_on(&rule["SourceSelectionCriteria"]["ReplicaModifications"])?,
+        delete_markers: is_on("DeleteMarkerReplication.Status")?,
+        deletes: is_on("DeleteReplication.Status")?,
+        existing_objects: is_on("ExistingObjectReplication.Status")?,
+        replica_modifications: is_on("SourceSelectionCriteria.ReplicaModifications.Status")?,
     })
 }
