@@ -60,7 +60,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 ///
 /// Register a server with `alias set`, then address its objects as ALIAS/BUCKET/KEY.
 #[derive(Parser)]
-#[command(name = "sarsen", version = release::VERSION)]
+#[command(name = "sarsen", version = release::VERSION, args_override_self = true)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,

@@ -11,6 +11,7 @@ use clap::{Arg, Command, CommandFactory};
 
 use self::examples::Example;
 use crate::commands::Cli;
+use crate::syntax::Position;
 
 /// The headings in long lists of subcommands: the parent command, the heading and its members.
 const GROUPS: [(&str, &str, &str); 11] = [
@@ -156,56 +157,6 @@ fn descendants(command: &Command, path: String) -> Vec<(String, &Command)> {
     commands
 }
 
-/// Returns whether `flag` is a spelling of `option` and consumes the next argument.
-pub(crate) fn takes_value(option: &Arg, flag: &str) -> bool {
-    let aliases = option.get_all_aliases().into_iter().flatten();
-    let longs = option.get_long().into_iter().chain(aliases);
-    let short = option.get_short().map(|short| format!("-{short}"));
-    let mut spellings = longs.map(|long| format!("--{long}")).chain(short);
-    option.get_action().takes_values() && spellings.any(|spelling| spelling == flag)
-}
-
-/// The state of the parser after a possibly incomplete or invalid command line.
-struct Position<'a> {
-    command: &'a Command,
-    /// The full name of the command, such as `sarsen admin info`.
-    path: String,
-    /// The positional arguments.
-    operands: Vec<&'a str>,
-    /// The option that awaits its value.
-    option: Option<&'a Arg>,
-}
-
-impl<'a> Position<'a> {
-    /// Follows `words`, which start with the program name.
-    fn after(root: &'a Command, words: &'a [String]) -> Self {
-        let mut position = Self {
-            command: root,
-            path: root.get_name().to_owned(),
-            operands: Vec::new(),
-            option: None,
-        };
-        for word in words.iter().skip(1) {
-            let command = position.command;
-            if position.option.take().is_some() {
-                continue;
-            }
-            if word.starts_with('-') {
-                let mut options = command.get_arguments().chain(root.get_arguments());
-                position.option = options.find(|option| takes_value(option, word));
-            } else if position.operands.is_empty()
-                && let Some(child) = command.find_subcommand(word.as_str())
-            {
-                position.path = format!("{} {}", position.path, child.get_name());
-                position.command = child;
-            } else {
-                position.operands.push(word);
-            }
-        }
-        position
-    }
-}
-
 /// Suggests a subcommand where the parser takes a misspelt one for an alias, as in
 /// `admin update stauts mystore`.
 pub(crate) fn suggest_subcommand(words: &[String]) -> Option<String> {
@@ -215,7 +166,9 @@ pub(crate) fn suggest_subcommand(words: &[String]) -> Option<String> {
     let word = *position.operands.first()?;
     let parser = Command::new("sarsen").subcommands(position.command.get_subcommands().cloned());
     let error = parser.try_get_matches_from(["sarsen", word]).err()?;
-    let similar = error.get(ContextKind::SuggestedSubcommand)?;
+    let similar = error.get(ContextKind::SuggestedSubcommand)?.to_string();
+    // The best match is the last.
+    let similar = similar.rsplit(", ").next()?;
     Some(format!(
         "`{word}` was taken as an alias. Did you mean the subcommand `{similar}`?"
     ))

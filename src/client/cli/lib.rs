@@ -41,6 +41,7 @@ mod run;
 mod save;
 mod session;
 mod sse;
+mod syntax;
 mod tags;
 mod upload;
 

@@ -15,9 +15,10 @@ use tokio::runtime::Runtime;
 use crate::commands::{Cli, GlobalArgs};
 use crate::config::Config;
 use crate::error::Error;
-use crate::help::{self, takes_value};
+use crate::help;
 use crate::output::Output;
 use crate::session::Session;
+use crate::syntax::{normalize_flags, takes_value};
 
 /// When the binary has this name, the client handles every command line.
 const MC: &str = "mc";
@@ -54,7 +55,9 @@ pub fn run(
 ) -> ExitCode {
     let program = program_name(arguments);
     let cli = || Cli::command().bin_name(program.clone());
-    let parsed = cli()
+    let parser = cli();
+    let arguments = &normalize_flags(&parser, arguments);
+    let parsed = parser
         .try_get_matches_from(arguments)
         .or_else(|_| help::extend(cli()).try_get_matches_from(arguments))
         .and_then(|matches| Cli::from_arg_matches(&matches));

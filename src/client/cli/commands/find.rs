@@ -310,7 +310,8 @@ fn execute(command: &str, expand: impl Fn(&str) -> String) -> Result<bool, Error
 
 /// Parses a size such as `5MiB`, `1.5G` or `5` into bytes. Units without an `i` are decimal.
 pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
-    types::parse_size(text).ok_or_else(|| "expected a size such as 500, 64k or 5MiB".to_owned())
+    types::parse_size(&text.replace(' ', ""))
+        .ok_or_else(|| "expected a size such as 500, 64k or 5MiB".to_owned())
 }
 
 /// Arguments of `du`.

@@ -7,11 +7,12 @@ use clap::{Arg, ArgAction, Command};
 use clap_complete::{Shell, generate};
 use tokio::time::timeout;
 
-use super::{Position, build_tree, visible_subcommands};
+use super::{build_tree, visible_subcommands};
 use crate::error::Error;
 use crate::list::{BucketLister, Depth, ListMode};
 use crate::location::{Location, RemotePath};
 use crate::session::Session;
+use crate::syntax::Position;
 
 /// How long the shell may block on a server.
 const LIST_TIMEOUT: Duration = Duration::from_secs(3);

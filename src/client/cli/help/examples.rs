@@ -2,8 +2,9 @@
 
 use clap::{Command, CommandFactory};
 
-use super::{Position, build_tree, descendants};
+use super::{build_tree, descendants};
 use crate::commands::Cli;
+use crate::syntax::Position;
 
 const FILES: [&str; 6] = [
     include_str!("examples/admin.txt"),
