@@ -24,8 +24,9 @@ use crate::file_attrs::{self, FileAttrs};
 use crate::list::ListEntry;
 use crate::location::{Location, RemotePath, path_to_str};
 use crate::match_cache::{ContentId, MatchCache};
+use crate::metrics::TransferMetrics;
 use crate::move_source::MoveSource;
-use crate::object_attrs::preserving_headers;
+use crate::object_attrs::{ORIGIN_TIME_HEADER, preserving_headers};
 use crate::output::{Output, format_size};
 use crate::resume::ResumeFile;
 use crate::save::save_to_file;
@@ -57,6 +58,9 @@ pub(crate) struct CopyOptions {
     pub(crate) preserve_attrs: bool,
     /// Whether copies of objects keep their retention, legal hold and storage class.
     pub(crate) preserve_lock_and_class: bool,
+    /// Whether copies of objects get an [`ORIGIN_TIME_HEADER`].
+    pub(crate) records_origin_time: bool,
+    pub(crate) metrics: Arc<TransferMetrics>,
     /// Records that each copy matches its source.
     pub(crate) matches: Option<Arc<MatchCache>>,
     /// Whether each object must be written with a single request.
@@ -158,6 +162,7 @@ impl CopyQueue {
         };
         copier.total_bytes.fetch_add(len, Relaxed);
         copier.count.fetch_add(1, Relaxed);
+        copier.options.metrics.operations.fetch_add(1, Relaxed);
         copier.progress.inc_length(len);
         self.running.spawn(async move {
             if let Err(error) = copier.copy(from, &to, len).await {
@@ -262,6 +267,7 @@ impl Copier {
 
     fn report_failure(&self, error: &Error) {
         self.failed.fetch_add(1, Relaxed);
+        self.options.metrics.failures.fetch_add(1, Relaxed);
         let session = &self.session;
         self.progress
             .suspend(|| session.output.print_error(&session.program, error));
@@ -307,6 +313,7 @@ impl Copier {
             move_source.remove().await?;
         }
         self.copied_bytes.fetch_add(len, Relaxed);
+        self.options.metrics.copied_bytes.fetch_add(len, Relaxed);
         let total = self.total_bytes.load(Relaxed);
         let count = self.count.load(Relaxed);
         let from = match &source {
@@ -435,6 +442,7 @@ impl Copier {
         let is_server_side = object.remote.alias == remote.alias && !self.options.is_source_in_zip;
         let no_overrides = self.options.headers.is_empty()
             && !self.options.preserve_lock_and_class
+            && !self.options.records_origin_time
             && self.options.tags.is_none()
             && self.options.algorithm.is_none();
         if is_server_side {
@@ -443,11 +451,18 @@ impl Copier {
         if is_server_side && no_overrides && object.entry.size <= COPY_PART_LEN {
             return copy_in_one_request(&object, &self.new_upload(remote, HeaderMap::new())?).await;
         }
+        // A listing has milliseconds, unlike the response to HeadObject.
+        let modified = object.entry.modified;
         let object = object.with_metadata().await?;
         let head = object.head.as_ref();
         let mut headers = head
             .map(|head| metadata_headers(&head.headers))
             .unwrap_or_default();
+        if self.options.records_origin_time {
+            headers
+                .entry(ORIGIN_TIME_HEADER)
+                .or_insert(header_value(&s3_types::iso8601(modified))?);
+        }
         if self.options.preserve_lock_and_class {
             headers.extend(preserving_headers(&object).await?);
         }

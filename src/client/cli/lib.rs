@@ -32,6 +32,7 @@ mod input;
 mod list;
 mod location;
 mod match_cache;
+mod metrics;
 mod move_source;
 mod object_attrs;
 mod output;

@@ -5,6 +5,7 @@ mod removal;
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use clap::Args;
 use futures_util::TryStreamExt;
@@ -24,6 +25,7 @@ use crate::error::Error;
 use crate::list::{Depth, ListEntry, Listing};
 use crate::location::Location;
 use crate::match_cache::MatchCache;
+use crate::metrics::TransferMetrics;
 use crate::output::Output;
 use crate::session::Session;
 
@@ -49,6 +51,15 @@ pub(crate) struct MirrorArgs {
     /// Keep polling for changes. Implies --overwrite.
     #[arg(short, long)]
     watch: bool,
+    /// Like --watch, for use with a second mirror in the opposite direction. The later write wins,
+    /// and deletions are not mirrored.
+    #[arg(long, alias = "multi-master", conflicts_with = "remove")]
+    active_active: bool,
+    /// Serve Prometheus metrics at /metrics on this address, without authentication.
+    #[arg(long, value_name = "HOST:PORT")]
+    monitoring_address: Option<String>,
+    #[arg(skip)]
+    metrics: Arc<TransferMetrics>,
     /// Show the changes without making them.
     #[arg(long, alias = "fake")]
     dry_run: bool,
@@ -74,6 +85,9 @@ pub(crate) struct MirrorArgs {
     /// Ignored; transient failures are always retried.
     #[arg(long = "retry")]
     _retry: bool,
+    /// Ignored; checksums are always verified.
+    #[arg(long = "md5", hide = true)]
+    _md5: bool,
     /// Apply --remove even if some copies failed. A failed copy never stops the other copies.
     #[arg(long)]
     skip_errors: bool,
@@ -130,9 +144,24 @@ fn may_hold_buckets(source: &Location) -> bool {
 
 impl MirrorArgs {
     pub(crate) async fn run(mut self, session: &Arc<Session>) -> Result<(), Error> {
+        self.watch |= self.active_active;
         self.overwrite |= self.watch;
         let source = session.parse_location(&self.source);
         let target = session.parse_target(&self.target, may_hold_buckets(&source))?;
+        if self.active_active {
+            if !matches!(
+                (&source, &target),
+                (Location::Remote(_), Location::Remote(_))
+            ) {
+                let message = "--active-active needs two remote paths: use --watch for a directory";
+                return Err(Error::Usage(message.to_owned()));
+            }
+            let message = "deletions are not mirrored: an object deleted on one side returns.";
+            Output::print_warning(&session.program, message);
+        }
+        if let Some(address) = &self.monitoring_address {
+            Arc::clone(&self.metrics).serve(address).await?;
+        }
         let cache = Arc::new(MatchCache::open(session, &source, &target)?);
         loop {
             let result = self.sync_once(session, &source, &target, &cache).await;
@@ -141,6 +170,7 @@ impl MirrorArgs {
                 return result;
             }
             if let Err(error) = result {
+                self.metrics.restarts.fetch_add(1, Relaxed);
                 session.output.print_error(&session.program, &error);
             }
             sleep(WATCH_INTERVAL).await;
@@ -163,6 +193,8 @@ impl MirrorArgs {
         }
         let options = CopyOptions {
             summary: self.summary,
+            records_origin_time: self.active_active,
+            metrics: Arc::clone(&self.metrics),
             preserve_lock_and_class: self.transfer.preserve,
             matches: Some(Arc::clone(cache)),
             ..self.transfer.copy_options()?

@@ -7,7 +7,7 @@ use crate::content::ContentPair;
 use crate::error::Error;
 use crate::file_attrs::FileAttrs;
 use crate::list::ListEntry;
-use crate::object_attrs::{REDUCED_REDUNDANCY, plan_updates};
+use crate::object_attrs::{REDUCED_REDUNDANCY, origin_time, plan_updates};
 use crate::output::Output;
 use crate::session::Resource;
 
@@ -32,6 +32,17 @@ impl FolderSync<'_> {
         let Some(existing) = existing else {
             return Ok(Some(Change::Create));
         };
+        let from = self.session.resolve_entry(self.source, entry.clone())?;
+        let to = self.session.resolve_entry(self.target, existing.clone())?;
+        let contents = ContentPair::new(&from, &to, self.cache);
+        if let (true, Resource::Object(from), Resource::Object(to)) =
+            (self.args.active_active, &from, &to)
+        {
+            // A copy is newer than its original, and would otherwise overwrite a later write.
+            let is_newer =
+                !contents.is_known_equal() && origin_time(from).await? > origin_time(to).await?;
+            return Ok(is_newer.then_some(Change::Replace));
+        }
         let lacks_class = transfer.preserve
             && transfer.object.storage_class.is_none()
             && entry.storage_class == REDUCED_REDUNDANCY
@@ -39,9 +50,6 @@ impl FolderSync<'_> {
         if entry.size != existing.size || lacks_class {
             return Ok(Some(Change::Replace));
         }
-        let from = self.session.resolve_entry(self.source, entry.clone())?;
-        let to = self.session.resolve_entry(self.target, existing.clone())?;
-        let contents = ContentPair::new(&from, &to, self.cache);
         if !contents.is_known_equal() {
             // Copying a newer source costs no more than comparing it.
             let is_newer = entry.modified > existing.modified

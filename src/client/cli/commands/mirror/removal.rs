@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 
@@ -49,7 +50,11 @@ impl FolderSync<'_> {
             self.confirm_absent(extra).await
         };
         match confirmed.await {
-            Ok(names) => self.remove_all(copies, &names).await,
+            Ok(names) => {
+                let operations = &self.args.metrics.operations;
+                operations.fetch_add(names.len() as u64, Relaxed);
+                self.remove_all(copies, &names).await
+            }
             Err(reason) => {
                 let message = format!("nothing was removed from `{}`: {reason}", self.target);
                 copies.report_failure(&Error::Usage(message));
