@@ -414,7 +414,19 @@ async fn import_setting(
             let tags = parse_tagging(file, TagTarget::Bucket)?.pairs().to_vec();
             Command::SetBucketTags { name: bucket, tags }
         }
-        LIFECYCLE => set(BucketSetting::Lifecycle(Some(parse_lifecycle(file)?))),
+        LIFECYCLE => {
+            let rules = parse_lifecycle(file)?;
+            // The same import may have enabled object lock.
+            let state = ctx.cluster_state.view();
+            if state
+                .buckets
+                .get(name)
+                .is_some_and(|bucket| bucket.object_lock.is_some())
+            {
+                s3_types::check_lifecycle_for_lock(&rules)?;
+            }
+            set(BucketSetting::Lifecycle(Some(rules)))
+        }
         NOTIFICATION => set(notification_setting(name, file, ctx)?),
         VERSIONING => {
             let (versioning, exclusions) = parse_versioning(file)?;

@@ -377,6 +377,9 @@ pub(crate) async fn complete(
     };
     let mut written = written.map_err(|error| map_store_error(&error))?;
     sse::decrypt_checksums(sse_mode.as_ref(), &mut written.checksums)?;
+    if req.hints.has_strict_parser {
+        written.checksums = Vec::new();
+    }
     written.etag = sse::decrypt_etag(handler, bucket.id(), op.key.as_str(), written.etag);
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     let response = with_expiration(complete_response(op, url, &written, versioned), expiration);

@@ -9,6 +9,7 @@ mod acl;
 mod actions;
 pub(crate) mod authorization;
 pub(crate) mod body;
+pub(crate) mod client_hints;
 mod condition_keys;
 pub(crate) mod early_document;
 mod restrictions;
@@ -83,6 +84,8 @@ pub(crate) struct S3Request {
     pub(crate) document: Option<EarlyDocument>,
     /// Whether the request asks to bypass GOVERNANCE retention. It may not be authorized to.
     pub(crate) bypass_governance: bool,
+    /// What the client expects of the response.
+    pub(crate) hints: client_hints::ClientHints,
     /// Receives details for the audit log and traces, if they are enabled.
     pub(crate) info_cell: Option<RequestInfoCell>,
     /// Describes the request to the durable queue. `None` for a read that causes no event.
@@ -392,6 +395,7 @@ impl S3Handler {
             body_state: body_state.clone(),
             document: document.transpose()?,
             bypass_governance: request.bypass_governance,
+            hints: client_hints::ClientHints::parse(&head.headers),
             info_cell: RequestInfoCell::publish(head, info),
         };
         if req.document.is_some() {

@@ -165,6 +165,19 @@ impl S3Response {
         }
     }
 
+    /// Logs and reports a part of a bucket's new configuration that has no effect.
+    pub(crate) fn with_warning(self, bucket: &str, warning: Option<String>) -> Self {
+        let Some(warning) = warning else {
+            return self;
+        };
+        tracing::warn!(
+            bucket,
+            warning,
+            "part of a bucket configuration has no effect"
+        );
+        self.with_header_str(s3_types::WARNING_HEADER, &warning)
+    }
+
     /// Adds the headers of another response.
     pub(crate) fn with_headers_of(mut self, other: Self) -> Self {
         self.inner

@@ -104,6 +104,13 @@ impl Session {
         }
     }
 
+    /// Prints the warning of a response, unless it is empty.
+    pub(crate) fn print_server_warning(&self, warning: &str) {
+        if !warning.is_empty() {
+            Output::print_warning(&self.program, warning);
+        }
+    }
+
     /// Parses a remote path that must include a bucket, and returns it with its client.
     pub(crate) fn resolve_bucket(&self, text: &str) -> Result<(Arc<S3Client>, RemotePath), Error> {
         let remote = self.parse_remote(text)?;

@@ -352,9 +352,7 @@ impl State {
     ///
     /// Neither a backup nor the replica of one node proves that a rule has not been removed since.
     pub fn disable_expiry(&mut self) -> BTreeMap<String, Vec<String>> {
-        let expires = |rule: &lifecycle::Rule| {
-            rule.enabled && (rule.expiration.is_some() || rule.noncurrent.is_some())
-        };
+        let expires = |rule: &lifecycle::Rule| rule.enabled && rule.expires_versions();
         let mut disabled = BTreeMap::new();
         for (name, bucket) in &self.buckets.clone() {
             let mut rules = bucket.lifecycle.as_deref().unwrap_or_default().to_vec();

@@ -138,6 +138,21 @@ pub struct Action<'a> {
     pub index: usize,
     /// The first rule that requires the change.
     pub rule: &'a Rule,
+    /// Whether this removes the current version by its ID. It must be skipped if any older version
+    /// remains, which would otherwise become current.
+    pub ends_history: bool,
+}
+
+impl<'a> Action<'a> {
+    /// Creates an action that does not depend on earlier ones.
+    pub fn new(kind: ActionKind, index: usize, rule: &'a Rule) -> Self {
+        Self {
+            kind,
+            index,
+            rule,
+            ends_history: false,
+        }
+    }
 }
 
 /// The time at which a rule takes effect.
@@ -166,6 +181,33 @@ impl Rule {
             Some(Expiration::DeleteMarker(is_enabled)) => is_enabled,
             Some(Expiration::Date(_)) | None => false,
         }
+    }
+
+    /// Returns whether all versions of a key are due, the last of which was written at `modified`.
+    fn is_purge_due(&self, current: &Version, modified: Timestamp, clock: Clock) -> bool {
+        let deadline = if current.is_marker {
+            self.purge_deleted_days
+                .map(|days| clock.day.midnight_after(modified, days))
+        } else {
+            self.object_deadline(modified, clock.day)
+                .filter(|_| self.expires_all_versions)
+        };
+        deadline.is_some_and(|at| at <= clock.now)
+    }
+
+    /// Returns the changes that remove all versions of a key, oldest first.
+    fn purge(&self, versions: &[Version]) -> Vec<Action<'_>> {
+        let remove = |(index, version): (usize, &Version)| Action {
+            kind: match (index, version.is_marker) {
+                (0, true) => ActionKind::RemoveDeleteMarker,
+                (0, false) => ActionKind::DeleteObject,
+                _ => ActionKind::DeleteVersion,
+            },
+            index,
+            rule: self,
+            ends_history: index == 0,
+        };
+        versions.iter().enumerate().rev().map(remove).collect()
     }
 
     /// Returns whether a version is due that became noncurrent at `since`, and that has `newer`
@@ -211,12 +253,22 @@ impl Rules {
                     && rule.filter.matches_tags(tags)
             })
         };
+        // Clocks differ between nodes, so an older version may have the latest timestamp.
+        let times = versions.iter().map(|version| version.modified);
+        let latest = times.fold(current.modified, Ord::max);
+        if let Some(rule) = find_rule(0, current, &|rule| {
+            rule.is_purge_due(current, latest, clock)
+        }) {
+            return rule.purge(versions);
+        }
         let current_rule = find_rule(0, current, &|rule| {
             if current.is_marker {
                 versions.len() == 1 && rule.is_marker_due(current.modified, clock)
             } else {
-                rule.object_deadline(current.modified, clock.day)
-                    .is_some_and(|at| at <= clock.now)
+                !rule.expires_all_versions
+                    && rule
+                        .object_deadline(current.modified, clock.day)
+                        .is_some_and(|at| at <= clock.now)
             }
         });
         let is_replaced = |version: &Version| match versioning {
@@ -233,7 +285,7 @@ impl Rules {
             let is_due = |rule: &Rule| rule.is_noncurrent_due(since, newer, clock);
             let rule = find_rule(index, version, &is_due);
             let rule = rule.or(current_rule.filter(|_| is_replaced(version)));
-            actions.extend(rule.map(|rule| Action { kind, index, rule }));
+            actions.extend(rule.map(|rule| Action::new(kind, index, rule)));
         }
         let kind = match (current.is_marker, is_replaced(current)) {
             (true, _) => ActionKind::RemoveDeleteMarker,
@@ -241,7 +293,7 @@ impl Rules {
             (false, false) => ActionKind::AddDeleteMarker,
         };
         let index = 0;
-        actions.extend(current_rule.map(|rule| Action { kind, index, rule }));
+        actions.extend(current_rule.map(|rule| Action::new(kind, index, rule)));
         actions
     }
 
@@ -268,7 +320,7 @@ impl Rules {
         day: DayLength,
     ) -> Option<Deadline<'_>> {
         self.earliest(key, |rule| {
-            Some(day.midnight_after(initiated, rule.abort_upload_days?))
+            Some(day.midnight_after(initiated, rule.effective_abort_days()?))
         })
     }
 

@@ -22,7 +22,7 @@ pub struct Rule {
     pub enabled: bool,
     /// The objects to which the rule applies.
     pub filter: Filter,
-    /// Whether the prefix was submitted outside a `Filter` element. It is returned the same way.
+    /// Whether the rule was submitted without a `Filter` element. It is returned the same way.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_legacy_prefix: bool,
     /// When current versions expire.
@@ -34,6 +34,18 @@ pub struct Rule {
     /// The age at which incomplete multipart uploads are aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub abort_upload_days: Option<u32>,
+    /// Whether an object that expires is removed permanently, with all its older versions. MinIO's
+    /// `ExpiredObjectAllVersions`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expires_all_versions: bool,
+    /// The age at which a current delete marker is removed, with all the versions that it hides.
+    /// MinIO's `DelMarkerExpiration`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub purge_deleted_days: Option<u32>,
+    /// Whether the rule was submitted with `varies_by_storage_class` as the minimum size for
+    /// transitions. No rule has transitions, but clients wait until they read the value back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub transition_minimum_varies: bool,
 }
 
 /// Conditions that must all hold. A delete marker has no tags and a size of zero.
@@ -73,6 +85,36 @@ pub struct NoncurrentExpiration {
     pub keep: Option<u32>,
 }
 
+impl Rule {
+    /// Returns whether the rule has an action for versions, as opposed to uploads.
+    pub fn expires_versions(&self) -> bool {
+        self.expiration.is_some() || self.noncurrent.is_some() || self.purge_deleted_days.is_some()
+    }
+
+    /// Returns the age at which uploads are aborted. No upload meets a condition on tags or size.
+    pub fn effective_abort_days(&self) -> Option<u32> {
+        let can_match = self.filter.tags.is_empty() && !self.filter.has_size_bound();
+        self.abort_upload_days.filter(|_| can_match)
+    }
+
+    /// Describes a part of the rule that its filter leaves without effect.
+    pub fn warning(&self) -> Option<&'static str> {
+        let filter = &self.filter;
+        let bounds = filter.larger_than.zip(filter.smaller_than);
+        let is_for_markers = self.purge_deleted_days.is_some()
+            || self.expiration == Some(Expiration::DeleteMarker(true));
+        if bounds.is_some_and(|(lower, upper)| lower >= upper) {
+            Some("matches nothing, because its size range is empty")
+        } else if is_for_markers && !(filter.tags.is_empty() && filter.matches_size(0)) {
+            Some("matches no delete markers, because they have neither tags nor a size")
+        } else if self.abort_upload_days != self.effective_abort_days() {
+            Some("aborts no uploads, because it filters by tags or size")
+        } else {
+            None
+        }
+    }
+}
+
 impl Filter {
     /// Returns the key prefix, which is empty if the filter has none.
     pub fn key_prefix(&self) -> &str {
@@ -107,12 +149,12 @@ impl Rules {
 
     /// Returns the sorted, disjoint key prefixes below which versions can expire.
     pub fn version_prefixes(&self) -> Vec<&str> {
-        self.disjoint_prefixes(|rule| rule.expiration.is_some() || rule.noncurrent.is_some())
+        self.disjoint_prefixes(Rule::expires_versions)
     }
 
     /// Returns the sorted, disjoint key prefixes below which multipart uploads can be aborted.
     pub fn upload_prefixes(&self) -> Vec<&str> {
-        self.disjoint_prefixes(|rule| rule.abort_upload_days.is_some())
+        self.disjoint_prefixes(|rule| rule.effective_abort_days().is_some())
     }
 
     fn disjoint_prefixes(&self, is_relevant: impl Fn(&Rule) -> bool) -> Vec<&str> {

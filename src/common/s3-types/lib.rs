@@ -119,4 +119,10 @@ pub use xml::{
     versioning_configuration, versioning_configuration_with_exclusions,
 };
 pub use xml::{ReplicationRule, parse_replication, replication_configuration};
-pub use xml::{expiration_header, lifecycle_configuration, parse_lifecycle, rule_id_header};
+pub use xml::{
+    check_lifecycle_for_lock, expiration_header, lifecycle_configuration, parse_lifecycle,
+    rule_id_header,
+};
+
+/// The response header that describes a part of an accepted configuration that has no effect.
+pub const WARNING_HEADER: &str = "x-sarsen-warning";

@@ -29,7 +29,10 @@ pub use copy::{copy_object_result, copy_part_result};
 pub use delete::{
     Delete, DeleteEntry, DeleteOutcome, Deleted, ObjectToDelete, delete_result, parse_delete,
 };
-pub use lifecycle::{expiration_header, lifecycle_configuration, parse_lifecycle, rule_id_header};
+pub use lifecycle::{
+    check_lifecycle_for_lock, expiration_header, lifecycle_configuration, parse_lifecycle,
+    rule_id_header,
+};
 pub use list::{ListedObject, Page, object_list, object_list_v2};
 pub use metadata::ListedMetadata;
 pub use multipart::{

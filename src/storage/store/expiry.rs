@@ -76,6 +76,14 @@ pub(crate) fn has_late_successor(headers: &[RecordHeader]) -> bool {
             && hidden.created_seq > marker.created_seq)
 }
 
+/// Drops the removal of the current version if a protected older one would take its place.
+fn without_exposure<'a>(mut actions: Vec<Action<'a>>, headers: &[RecordHeader]) -> Vec<Action<'a>> {
+    if actions.len() < headers.len() {
+        actions.retain(|action| !action.ends_history);
+    }
+    actions
+}
+
 impl ErasureSet {
     /// Returns the changes that are due for a key with the live versions `headers`, newest first.
     ///
@@ -97,11 +105,7 @@ impl ErasureSet {
         {
             let kind = ActionKind::RemoveDeleteMarker;
             let rule = evaluation.rules.iter().next();
-            return Ok(Vec::from_iter(rule.map(|rule| Action {
-                kind,
-                index: 0,
-                rule,
-            })));
+            return Ok(Vec::from_iter(rule.map(|rule| Action::new(kind, 0, rule))));
         }
         if !needed.is_empty() {
             let mut tags = BTreeMap::new();
@@ -128,7 +132,7 @@ impl ErasureSet {
             actions = allowed;
         }
         if self.lock_config(loc).is_none() {
-            return Ok(actions);
+            return Ok(without_exposure(actions, headers));
         }
         // Deletion enforces the lock. Checking it here keeps protected versions out of dry runs,
         // and avoids nominating them in every scan.
@@ -147,7 +151,7 @@ impl ErasureSet {
                 allowed.push(action);
             }
         }
-        Ok(allowed)
+        Ok(without_exposure(allowed, headers))
     }
 
     /// Returns whether this process is the key's leaseholder, and cannot rule out queue entries.
@@ -225,7 +229,11 @@ impl ErasureSet {
             clock,
         };
         let actions = self.due_actions(loc, key, &headers, &recovered.responses, &evaluation);
+        let mut has_locked_version = false;
         for (done, action) in actions.await?.into_iter().enumerate() {
+            if action.ends_history && has_locked_version {
+                break;
+            }
             if done == ACTIONS_PER_REQUEST_MAX || done > 0 && guard.has_waiting_client() {
                 return Ok(true);
             }
@@ -233,7 +241,11 @@ impl ErasureSet {
             let delete = DeleteParams {
                 versioning: evaluation.versioning,
                 version: match action.kind {
-                    ActionKind::DeleteObject | ActionKind::AddDeleteMarker => None,
+                    ActionKind::DeleteObject | ActionKind::AddDeleteMarker
+                        if !action.ends_history =>
+                    {
+                        None
+                    }
                     _ => Some(header.version),
                 },
                 preconditions: Preconditions::Unconditional,
@@ -250,7 +262,10 @@ impl ErasureSet {
                 .await
             {
                 Ok(_) => {}
-                Err(Error::ObjectLocked) => continue,
+                Err(Error::ObjectLocked) => {
+                    has_locked_version = true;
+                    continue;
+                }
                 Err(error) => return Err(error),
             }
             let change = LifecycleChange {

@@ -160,7 +160,7 @@ impl AddArgs {
             rules => rules?,
         };
         rules.push(rule);
-        save_rules(&client, &remote.bucket, &rules).await?;
+        save_rules(session, &client, &remote.bucket, &rules).await?;
         let line = format!("Lifecycle configuration rule added with ID `{id}` to {path}.");
         session
             .output
@@ -183,7 +183,7 @@ impl EditArgs {
         if self.target.dry_run {
             return dry_run::run(session, path, std::slice::from_ref(rule)).await;
         }
-        save_rules(&client, &remote.bucket, &rules).await?;
+        save_rules(session, &client, &remote.bucket, &rules).await?;
         let line = format!("Lifecycle configuration rule with ID `{id}` modified to {path}.");
         session
             .output
@@ -220,7 +220,7 @@ impl RemoveArgs {
                 (rules, format!("Rule ID `{id}` from target {path} removed."))
             }
         };
-        save_rules(&client, &remote.bucket, &rules).await?;
+        save_rules(session, &client, &remote.bucket, &rules).await?;
         let record = json!({ "id": self.id.unwrap_or_default(), "target": path, "all": self.all });
         session.output.print(record, line)
     }
@@ -238,7 +238,7 @@ async fn import(target: &Target, session: &Session) -> Result<(), Error> {
     if target.dry_run {
         return dry_run::run(session, path, rules).await;
     }
-    save_rules(&client, &remote.bucket, rules).await?;
+    save_rules(session, &client, &remote.bucket, rules).await?;
     let line = format!("Lifecycle configuration imported successfully to `{path}`.");
     session.output.print(json!({ "target": path }), line)
 }
@@ -252,7 +252,12 @@ async fn fetch_rules(client: &S3Client, bucket: &str) -> Result<Vec<Value>, Erro
 }
 
 /// Replaces the rules. A configuration cannot be empty, so it is deleted instead.
-async fn save_rules(client: &S3Client, bucket: &str, rules: &[Value]) -> Result<(), Error> {
+async fn save_rules(
+    session: &Session,
+    client: &S3Client,
+    bucket: &str,
+    rules: &[Value],
+) -> Result<(), Error> {
     let request = |method| ApiRequest::new(method, bucket, "").query("lifecycle", "");
     let request = match rules {
         [] => request(Method::DELETE),
@@ -260,7 +265,13 @@ async fn save_rules(client: &S3Client, bucket: &str, rules: &[Value]) -> Result<
             .body(document::rules_to_xml(rules)?)
             .with_content_md5(),
     };
-    Ok(client.send(&request).await.map(drop)?)
+    session.print_server_warning(
+        client
+            .send(&request)
+            .await?
+            .header(s3_types::WARNING_HEADER),
+    );
+    Ok(())
 }
 
 fn status(is_enabled: bool) -> &'static str {
@@ -284,5 +295,8 @@ pub(crate) fn parse_expiration(header: &str) -> Option<(types::Timestamp, String
     let field = |name: &str| Some(header.split_once(name)?.1.split_once('"')?.0);
     let date = s3_types::parse_http_date(field("expiry-date=\"")?)?;
     let id = field("rule-id=\"")?;
-    Some((date, auth::url_decode(id).unwrap_or_else(|| id.to_owned())))
+    Some((
+        date,
+        auth::url_decode(&id.replace('+', "%2B")).unwrap_or_else(|| id.to_owned()),
+    ))
 }

@@ -232,3 +232,50 @@ fn scanned_prefixes_are_disjoint_and_skip_disabled_rules() {
     assert_eq!(rules.version_prefixes(), ["a", "b/", "bb"]);
     assert!(rules.upload_prefixes().is_empty());
 }
+
+#[test]
+fn all_versions_expire_oldest_first_with_the_current_object() {
+    let mut rule = rule(Expiration::Days(1));
+    rule.expires_all_versions = true;
+    let history = [object(5), marker(2), object(1)];
+    let all = [(DeleteVersion, 2), (DeleteVersion, 1), (DeleteObject, 0)];
+    assert_eq!(due(&rule, &history, 7 * DAY - 1), []);
+    assert_eq!(due(&rule, &history, 7 * DAY), all);
+    assert_eq!(due(&rule, &history[1..], 9 * DAY), []);
+    assert_eq!(due(&rule, &[object(1), object(8)], 9 * DAY), []);
+    let actions = rule.purge(&history).into_iter();
+    assert!(
+        actions
+            .map(|action| action.ends_history)
+            .eq([false, false, true])
+    );
+    rule.filter.tags = vec![tag("k", "other")];
+    assert_eq!(due(&rule, &history, 9 * DAY), []);
+}
+
+#[test]
+fn deleted_key_is_purged_only_while_an_old_marker_is_current() {
+    let rule = Rule {
+        enabled: true,
+        purge_deleted_days: Some(2),
+        ..Rule::default()
+    };
+    let history = [object(4), marker(3), object(1)];
+    let all = [(DeleteVersion, 1), (RemoveDeleteMarker, 0)];
+    assert_eq!(due(&rule, &history[1..], 6 * DAY - 1), []);
+    assert_eq!(due(&rule, &history[1..], 6 * DAY), all);
+    assert_eq!(due(&rule, &history, 99 * DAY), []);
+    assert_eq!(Rules::from(vec![rule]).version_prefixes(), [""]);
+}
+
+#[test]
+fn rule_with_tags_affects_neither_markers_nor_uploads() {
+    let mut rule = rule(Expiration::DeleteMarker(true));
+    rule.abort_upload_days = Some(1);
+    assert_eq!(rule.warning(), None);
+    rule.filter.tags = vec![tag("k", "v")];
+    assert!(rule.warning().is_some());
+    assert_eq!(due(&rule, &[marker(1)], 9 * DAY), []);
+    let Clock { now, day } = clock(0);
+    assert_eq!(Rules::from(vec![rule]).upload_deadline("a", now, day), None);
+}

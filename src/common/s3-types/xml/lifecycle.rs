@@ -1,4 +1,6 @@
 //! Lifecycle configurations (S3 API Reference, `PutBucketLifecycleConfiguration`).
+//!
+//! Validation accepts what either AWS or MinIO accepts.
 
 use std::collections::BTreeSet;
 use std::str::FromStr;
@@ -26,7 +28,10 @@ const SMALLER_THAN: &str = "ObjectSizeLessThan";
 const ABORT_UPLOAD: &str = "AbortIncompleteMultipartUpload";
 const NONCURRENT: &str = "NoncurrentVersionExpiration";
 const DELETE_MARKER: &str = "ExpiredObjectDeleteMarker";
-/// An extension of MinIO.
+const NEWER_VERSIONS: &str = "NewerNoncurrentVersions";
+// Extensions of MinIO.
+const PURGE_DELETED: &str = "DelMarkerExpiration";
+const NEWER_VERSIONS_ALIAS: &str = "MaxNoncurrentVersions";
 const ALL_VERSIONS: &str = "ExpiredObjectAllVersions";
 
 /// Parses and validates the body of `PutBucketLifecycleConfiguration`.
@@ -35,7 +40,7 @@ const ALL_VERSIONS: &str = "ExpiredObjectAllVersions";
 ///
 /// - `MalformedXML` if the document violates the schema.
 /// - `InvalidArgument`, `InvalidRequest` or `InvalidTag` for an invalid value or combination.
-/// - `NotImplemented` for transitions, and for MinIO's actions that remove all versions at once.
+/// - `NotImplemented` for transitions.
 pub fn parse_lifecycle(body: &[u8]) -> Result<Rules, S3Error> {
     let roots = ["LifecycleConfiguration", "BucketLifecycleConfiguration"];
     let root = Element::parse_any(body, &roots, BODY_MAX)?;
@@ -72,24 +77,30 @@ fn parse_rule(element: &Element) -> Result<Rule, S3Error> {
                                storage tiers. Remove the transition from the rule.";
                 return Err(S3Error::new(ErrorCode::NotImplemented, message));
             }
-            "DelMarkerExpiration" => return Err(all_versions_error(&child.name)),
-            "ID" | "Status" | "Filter" | "Prefix" | "Expiration" | NONCURRENT | ABORT_UPLOAD => {}
+            "ID" | "Status" | "Filter" | "Prefix" | "Expiration" | NONCURRENT | ABORT_UPLOAD
+            | PURGE_DELETED => {}
             _ => return Err(ErrorCode::MalformedXML.into()),
         }
     }
-    let (filter, has_legacy_prefix) = match (element.child("Filter")?, element.child("Prefix")?) {
-        (Some(_), Some(_)) => return Err(ErrorCode::MalformedXML.into()),
-        (Some(filter), None) => (parse_filter(filter)?, false),
-        (None, legacy) => (parse_conditions(element)?, legacy.is_some()),
+    let legacy = parse_conditions(element)?;
+    let filter = element.child("Filter")?.map(parse_filter).transpose()?;
+    let has_legacy_prefix = filter.is_none();
+    let filter = match filter {
+        None => legacy,
+        Some(filter) if legacy.key_prefix().is_empty() => filter,
+        Some(filter) if filter.prefix.is_none() => Filter {
+            prefix: legacy.prefix,
+            ..filter
+        },
+        Some(_) => return Err(ErrorCode::MalformedXML.into()),
     };
     let id = element.child("ID")?.map(Element::raw_text).transpose()?;
-    let expiration = element.child("Expiration")?.map(parse_expiration);
+    let expiration = element.child("Expiration")?;
+    let expires_all_versions =
+        expiration.map_or(Ok(false), |action| action.child_flag(ALL_VERSIONS))?;
     let noncurrent = element.child(NONCURRENT)?.map(parse_noncurrent);
-    let abort_upload_days = element.child(ABORT_UPLOAD)?.map(|abort| {
-        abort.allow_only(&["DaysAfterInitiation"])?;
-        parse_count(abort, "DaysAfterInitiation")?.ok_or(S3Error::from(ErrorCode::MalformedXML))
-    });
-    let rule = Rule {
+    let purge = element.child(PURGE_DELETED)?;
+    let mut rule = Rule {
         id: id.unwrap_or_default().to_owned(),
         enabled: match element.required_child("Status")?.trimmed_text()? {
             "Enabled" => true,
@@ -98,19 +109,56 @@ fn parse_rule(element: &Element) -> Result<Rule, S3Error> {
         },
         filter,
         has_legacy_prefix,
-        expiration: expiration.transpose()?,
+        expiration: expiration.map(parse_expiration).transpose()?,
         noncurrent: noncurrent.transpose()?,
-        abort_upload_days: abort_upload_days.transpose()?,
+        expires_all_versions,
+        purge_deleted_days: purge.map(|action| parse_days(action, "Days")).transpose()?,
+        ..Rule::default()
     };
+    // Beside another action, MinIO accepts this one without a number of days.
+    let abort = element.child(ABORT_UPLOAD)?;
+    if let Some(abort) = abort.filter(|abort| !(rule.expires_versions() && is_unset(abort))) {
+        rule.abort_upload_days = Some(parse_days(abort, "DaysAfterInitiation")?);
+    }
     validate_rule(&rule)?;
     Ok(rule)
 }
 
-fn all_versions_error(element: &str) -> S3Error {
-    let message = format!(
-        "{element} is not implemented. Combine Expiration with NoncurrentVersionExpiration instead."
-    );
-    S3Error::new(ErrorCode::NotImplemented, message)
+/// Returns whether an element has only the zero values that Go clients send for an absent one.
+fn is_unset(element: &Element) -> bool {
+    match element.name.as_str() {
+        LARGER_THAN
+        | SMALLER_THAN
+        | NEWER_VERSIONS
+        | NEWER_VERSIONS_ALIAS
+        | "DaysAfterInitiation" => {
+            matches!(element.trimmed_text(), Ok("" | "0"))
+        }
+        "Key" | "Value" => element.raw_text() == Ok(""),
+        "And" | "Tag" | ABORT_UPLOAD => {
+            !element.has_text() && element.children.iter().all(is_unset)
+        }
+        _ => false,
+    }
+}
+
+/// Checks that a bucket with object lock may have these rules.
+///
+/// # Errors
+///
+/// `InvalidArgument` if a rule removes all versions of a key, as in MinIO.
+pub fn check_lifecycle_for_lock(rules: &Rules) -> Result<(), S3Error> {
+    if rules
+        .iter()
+        .any(|rule| rule.expires_all_versions || rule.purge_deleted_days.is_some())
+    {
+        let message = format!(
+            "{ALL_VERSIONS} and {PURGE_DELETED} cannot be used on a bucket with object lock. Use \
+             {NONCURRENT} instead."
+        );
+        return Err(S3Error::new(ErrorCode::InvalidArgument, message));
+    }
+    Ok(())
 }
 
 fn validate_rule(rule: &Rule) -> Result<(), S3Error> {
@@ -120,52 +168,73 @@ fn validate_rule(rule: &Rule) -> Result<(), S3Error> {
         let message = "ID length should not exceed allowed limit of 255";
         return Err(S3Error::invalid_argument("ID", &rule.id, message));
     }
-    if rule.expiration.is_none() && rule.noncurrent.is_none() && rule.abort_upload_days.is_none() {
+    if !rule.expires_versions() && rule.abort_upload_days.is_none() {
         return invalid("At least one action needs to be specified in a rule");
     }
     if filter.key_prefix().len() > PREFIX_LEN_MAX {
         return invalid("The maximum size of a prefix is 1024");
     }
-    if let (Some(lower), Some(upper)) = (filter.larger_than, filter.smaller_than)
-        && lower >= upper
-    {
-        return invalid(
-            "'ObjectSizeLessThan' has to be a value greater than 'ObjectSizeGreaterThan'.",
-        );
+    if !rule.expires_versions() && rule.effective_abort_days().is_none() {
+        let condition = if filter.tags.is_empty() {
+            "Object Size"
+        } else {
+            "Tags"
+        };
+        return invalid(&format!(
+            "{ABORT_UPLOAD} cannot be specified with {condition}."
+        ));
     }
-    if rule.has_legacy_prefix
-        && rule
-            .noncurrent
-            .is_some_and(|noncurrent| noncurrent.keep.is_some())
-    {
-        return invalid("NewerNoncurrentVersions can only be used in a rule that has a Filter.");
-    }
-    let action = match (rule.abort_upload_days, rule.expiration) {
-        (Some(_), _) => ABORT_UPLOAD,
-        (_, Some(Expiration::DeleteMarker(true))) => DELETE_MARKER,
-        _ => return Ok(()),
+    let has_days = matches!(rule.expiration, Some(Expiration::Days(_)));
+    let problem = if rule.expires_all_versions && !has_days {
+        format!("{ALL_VERSIONS} must be specified with Days.")
+    } else if rule.purge_deleted_days.is_some() && !filter.tags.is_empty() {
+        format!("{PURGE_DELETED} cannot be specified with Tags.")
+    } else {
+        return Ok(());
     };
-    match (filter.tags.is_empty(), filter.has_size_bound()) {
-        (false, _) => invalid(&format!("{action} cannot be specified with Tags.")),
-        (_, true) => invalid(&format!("{action} cannot be specified with Object Size.")),
-        (true, false) => Ok(()),
-    }
+    Err(S3Error::new(ErrorCode::InvalidArgument, problem))
 }
 
 fn parse_filter(filter: &Element) -> Result<Filter, S3Error> {
-    let conditions = filter.child("And")?.unwrap_or(filter);
+    let count_set = |parent: &Element| {
+        parent
+            .children
+            .iter()
+            .filter(|child| !is_unset(child))
+            .count()
+    };
+    let names = ["And", "Prefix", "Tag", LARGER_THAN, SMALLER_THAN];
+    filter.allow_only(&names)?;
     // A prefix without its element must not become a filter that matches everything.
-    if filter.children.len() > 1 || filter.has_text() || conditions.has_text() {
+    if count_set(filter) > 1 || filter.has_text() {
         return Err(ErrorCode::MalformedXML.into());
     }
-    conditions.allow_only(&["Prefix", "Tag", LARGER_THAN, SMALLER_THAN])?;
-    parse_conditions(conditions)
+    let and = filter.child("And")?;
+    let Some(and) =
+        and.filter(|and| !is_unset(and) || count_set(filter) == 0 && !and.children.is_empty())
+    else {
+        return parse_conditions(filter);
+    };
+    and.allow_only(&names[1..])?;
+    // MinIO rejects these zero values too. Dropping them would widen the rule.
+    let is_ambiguous = |child: &Element| {
+        is_unset(child)
+            && (child.name == "Tag" || child.name == SMALLER_THAN && count_set(and) == 1)
+    };
+    if and.has_text() || and.children.iter().any(is_ambiguous) {
+        return Err(ErrorCode::MalformedXML.into());
+    }
+    parse_conditions(and)
 }
 
 fn parse_conditions(parent: &Element) -> Result<Filter, S3Error> {
     let mut tags: Vec<Tag> = Vec::new();
     let mut keys = BTreeSet::new();
-    for tag in parent.children.iter().filter(|child| child.name == "Tag") {
+    for tag in parent
+        .children
+        .iter()
+        .filter(|child| child.name == "Tag" && !is_unset(child))
+    {
         tag.allow_only(&["Key", "Value"])?;
         let key = tag.required_child("Key")?.raw_text()?;
         if !keys.insert(key) {
@@ -176,9 +245,9 @@ fn parse_conditions(parent: &Element) -> Result<Filter, S3Error> {
         let value = tag.child("Value")?.map(Element::raw_text).transpose()?;
         tags.push((key.to_owned(), value.unwrap_or_default().to_owned()));
     }
-    let size = |name: &'static str, min: i64| match parse_child::<i64>(parent, name)? {
-        Some(size) if size < min => {
-            let message = format!("'{name}' must be at least {min}.");
+    let size = |name: &'static str| match parse_child::<i64>(parent, name)? {
+        Some(..0) => {
+            let message = format!("'{name}' must be at least 0.");
             Err(S3Error::new(ErrorCode::InvalidArgument, message))
         }
         size => Ok(size.map(i64::unsigned_abs)),
@@ -187,16 +256,13 @@ fn parse_conditions(parent: &Element) -> Result<Filter, S3Error> {
     Ok(Filter {
         prefix: prefix.map(str::to_owned),
         tags: TagSet::new(tags, TagTarget::Object)?.pairs().to_vec(),
-        larger_than: size(LARGER_THAN, 0)?,
-        smaller_than: size(SMALLER_THAN, 1)?,
+        larger_than: size(LARGER_THAN)?,
+        smaller_than: size(SMALLER_THAN)?.filter(|bound| *bound > 0),
     })
 }
 
 fn parse_expiration(element: &Element) -> Result<Expiration, S3Error> {
     element.allow_only(&["Days", "Date", DELETE_MARKER, ALL_VERSIONS])?;
-    if parse_child(element, ALL_VERSIONS)? == Some(true) {
-        return Err(all_versions_error(ALL_VERSIONS));
-    }
     let date = element.child("Date")?.map(parse_date).transpose()?;
     match (
         parse_count(element, "Days")?,
@@ -222,12 +288,22 @@ fn parse_date(element: &Element) -> Result<u64, S3Error> {
 
 /// S3 requires `NoncurrentDays`, but `mc ilm rule add --noncurrent-expire-newer` omits it.
 fn parse_noncurrent(element: &Element) -> Result<NoncurrentExpiration, S3Error> {
-    element.allow_only(&["NoncurrentDays", "NewerNoncurrentVersions"])?;
+    element.allow_only(&["NoncurrentDays", NEWER_VERSIONS, NEWER_VERSIONS_ALIAS])?;
     let days = parse_count(element, "NoncurrentDays")?;
-    match parse_count(element, "NewerNoncurrentVersions")? {
+    let count = |name: &'static str| match element.child(name)? {
+        Some(child) if is_unset(child) => Ok(None),
+        _ => parse_count(element, name),
+    };
+    match count(NEWER_VERSIONS)?.max(count(NEWER_VERSIONS_ALIAS)?) {
         None if days.is_none() => Err(ErrorCode::MalformedXML.into()),
         keep => Ok(NoncurrentExpiration { days, keep }),
     }
+}
+
+/// Parses an action whose only child is a number of days.
+fn parse_days(action: &Element, name: &'static str) -> Result<u32, S3Error> {
+    action.allow_only(&[name])?;
+    parse_count(action, name)?.ok_or_else(|| ErrorCode::MalformedXML.into())
 }
 
 /// Parses an optional child that must be a positive 32-bit integer.
@@ -249,7 +325,12 @@ fn parse_child<T: FromStr>(parent: &Element, name: &str) -> Result<Option<T>, S3
     let Some(child) = parent.child(name)? else {
         return Ok(None);
     };
-    let value = child.trimmed_text()?.parse();
+    let value = if is_unset(child) {
+        "0"
+    } else {
+        child.trimmed_text()?
+    };
+    let value = value.to_ascii_lowercase().parse();
     value.map(Some).map_err(|_| ErrorCode::MalformedXML.into())
 }
 
@@ -272,15 +353,21 @@ fn write_rule(document: &mut Document, rule: &Rule) {
     document.text("Status", if rule.enabled { "Enabled" } else { "Disabled" });
     if let Some(expiration) = rule.expiration {
         document.element("Expiration", |xml| match expiration {
-            Expiration::Days(days) => xml.unescaped_text("Days", days),
+            Expiration::Days(days) => {
+                xml.unescaped_text("Days", days);
+                xml.optional(ALL_VERSIONS, rule.expires_all_versions.then_some("true"));
+            }
             Expiration::Date(millis) => xml.time("Date", Timestamp::from_millis(millis)),
             Expiration::DeleteMarker(is_enabled) => xml.unescaped_text(DELETE_MARKER, is_enabled),
         });
     }
+    if let Some(days) = rule.purge_deleted_days {
+        document.element(PURGE_DELETED, |xml| xml.unescaped_text("Days", days));
+    }
     if let Some(noncurrent) = rule.noncurrent {
         document.element(NONCURRENT, |xml| {
             write_number(xml, "NoncurrentDays", noncurrent.days);
-            write_number(xml, "NewerNoncurrentVersions", noncurrent.keep);
+            write_number(xml, NEWER_VERSIONS, noncurrent.keep);
         });
     }
     if let Some(days) = rule.abort_upload_days {
@@ -323,9 +410,16 @@ pub fn expiration_header(deadline: Deadline<'_>) -> String {
     format!("expiry-date=\"{date}\", rule-id=\"{id}\"")
 }
 
-/// Returns a rule's ID in the percent-encoding that response headers use.
+/// Returns a rule's ID for a response header. Only quotes, and characters other than printable
+/// ASCII, are percent-encoded.
 pub fn rule_id_header(rule: &Rule) -> String {
     let mut encoded = String::new();
-    encode_into(&mut encoded, &rule.id);
-    encoded.replace('+', "%20")
+    for symbol in rule.id.chars() {
+        if matches!(symbol, ' '..='~') && symbol != '"' {
+            encoded.push(symbol);
+        } else {
+            encode_into(&mut encoded, &symbol.to_string());
+        }
+    }
+    encoded
 }

@@ -52,9 +52,13 @@ pub(crate) struct RuleFlags {
     /// Abort incomplete multipart uploads after this many days.
     #[arg(long, value_name = "DAYS")]
     abort_upload_days: Option<u32>,
+    /// With --expire-days, permanently remove an expired object and all its older versions.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    expire_all_object_versions: Option<bool>,
+    /// Permanently remove all versions of an object this many days after it was deleted.
+    #[arg(long, value_name = "DAYS")]
+    purge_deleted_days: Option<u32>,
     // Only other servers support the remaining flags.
-    #[arg(long, hide = true)]
-    expire_all_object_versions: bool,
     #[arg(long, hide = true, requires = "transition_tier")]
     transition_days: Option<u32>,
     #[arg(long, hide = true)]
@@ -107,7 +111,7 @@ impl RuleFlags {
         for (name, value) in exclusive.into_iter().filter(|_| is_replaced) {
             rule["Expiration"][name] = value;
         }
-        let all_versions = if_set(self.expire_all_object_versions);
+        let all_versions = json!(self.expire_all_object_versions);
         let days = self.noncurrent_expire_days;
         let keep = self.noncurrent_expire_newer;
         let abort_days = json!(self.abort_upload_days);
@@ -115,6 +119,11 @@ impl RuleFlags {
         let later_tier = json!(self.noncurrent_transition_tier);
         for (action, name, value) in [
             ("Expiration", "ExpiredObjectAllVersions", all_versions),
+            (
+                "DelMarkerExpiration",
+                "Days",
+                json!(self.purge_deleted_days),
+            ),
             (NONCURRENT, "NoncurrentDays", json!(days)),
             (NONCURRENT, "NewerNoncurrentVersions", json!(keep)),
             (
