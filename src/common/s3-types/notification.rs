@@ -26,7 +26,19 @@ const AFFIX_LEN_MAX: usize = 1024;
 /// The longest `ping` parameter, in seconds.
 const PING_SECONDS_MAX: u64 = 3600;
 /// Events that this server never sends. Rules may name them, so that scripts for MinIO work.
-const UNSENT_EVENTS: [&str; 6] = [
+const UNSENT_EVENTS: [&str; 18] = [
+    "s3:LifecycleDelMarkerExpiration:Delete",
+    "s3:ObjectRemoved:DeleteAllVersions",
+    "s3:ObjectRemoved:NoOP",
+    "s3:ObjectRestore:*",
+    "s3:ObjectRestore:Completed",
+    "s3:ObjectRestore:Post",
+    "s3:ObjectTransition:*",
+    "s3:ObjectTransition:Complete",
+    "s3:ObjectTransition:Failed",
+    "s3:Scanner:BigPrefix",
+    "s3:Scanner:LargeVersions",
+    "s3:Scanner:ManyVersions",
     "s3:Replication:*",
     "s3:Replication:OperationCompletedReplication",
     "s3:Replication:OperationFailedReplication",
@@ -216,6 +228,15 @@ pub fn parse_notification(body: &[u8]) -> Result<Vec<NotificationRule>, S3Error>
     Ok(rules)
 }
 
+impl NotificationRule {
+    /// Names the selected events that this server never sends, if there are any.
+    pub fn warning(&self) -> Option<String> {
+        let events = self.filter.events.iter().map(String::as_str);
+        let unsent = Vec::from_iter(events.filter(|event| UNSENT_EVENTS.contains(event)));
+        (!unsent.is_empty()).then(|| format!("These events are never sent: {}.", unsent.join(", ")))
+    }
+}
+
 fn is_duplicate(a: &NotificationRule, b: &NotificationRule) -> bool {
     (&a.id, &a.arn) == (&b.id, &b.arn)
         && (&a.filter.prefix, &a.filter.suffix) == (&b.filter.prefix, &b.filter.suffix)
@@ -360,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn replication_events_are_accepted_and_select_nothing() {
+    fn unsent_events_are_accepted_and_select_nothing() {
         let mut filter = EventFilter::default();
         for pattern in UNSENT_EVENTS {
             filter.add_event(pattern).unwrap();

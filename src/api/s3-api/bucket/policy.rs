@@ -19,9 +19,10 @@ pub(crate) fn get(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Er
 
 pub(crate) fn status(op: &BucketTarget, req: &S3Request) -> Result<S3Response, S3Error> {
     let policy = req.bucket(&op.bucket)?.policy;
-    let policy = policy.ok_or(ErrorCode::NoSuchBucketPolicy)?;
     let public = !req.ctx.guardrails().blocks_public_access
-        && Policy::parse_for_bucket(&policy, &op.bucket).is_ok_and(|policy| policy.is_public());
+        && policy.is_some_and(|text| {
+            Policy::parse_for_bucket(&text, &op.bucket).is_ok_and(|policy| policy.is_public())
+        });
     Ok(S3Response::xml(
         StatusCode::OK,
         s3_types::policy_status(public),

@@ -538,9 +538,9 @@ mod tests {
         assert!(source.obstacle.unwrap().contains("two:kafka"));
         assert!(source.document.contains("sqs:eu:one") && !source.document.contains("kafka"));
         assert!(parse(&[]).is_none());
-        let tiering = format!("{sarsen}<Event>s3:ObjectTransition:*</Event>");
+        let tiering = format!("{sarsen}<Event>s3:IntelligentTiering</Event>");
         let partial = parse(&[&tiering]).unwrap();
         assert_eq!(partial.canonical, target.canonical);
-        assert!(partial.obstacle.unwrap().contains("s3:ObjectTransition:*"));
+        assert!(partial.obstacle.unwrap().contains("s3:IntelligentTiering"));
     }
 }

@@ -274,9 +274,9 @@ impl ClaimV4 {
 
     /// Returns whether the signature matches the request with this canonical query.
     ///
-    /// The canonical path is tried first, then the path as sent. Clients differ in what they
-    /// escape, and both forms decode to the same bytes. Last come the headers as they may have been
-    /// before a proxy.
+    /// The canonical path is tried first, then the path as sent, then with unescaped slashes.
+    /// Clients differ in what they escape, and all forms decode to the same bytes. Last come the
+    /// headers as they may have been before a proxy.
     fn is_signed_with_query(&self, view: &RequestView<'_>, key: &SigningKey, query: &str) -> bool {
         let payload = self.payload.to_text();
         let path = canonical::path(view.path);
@@ -293,17 +293,19 @@ impl ClaimV4 {
             let signature = key.sign_request(&self.date, canonical);
             bool::from(signature.ct_eq(&self.signature))
         };
-        let is_valid_as_sent =
-            |headers: &HeaderMap| path != view.path && is_valid(&build(headers, view.path));
+        let is_valid_respelled = |headers: &HeaderMap| {
+            path != view.path && is_valid(&build(headers, view.path))
+                || path.contains("%2F") && is_valid(&build(headers, &path.replace("%2F", "/")))
+        };
         let headers = self.with_query_headers(view);
         let canonical = build(&headers, &path);
-        if is_valid(&canonical) || is_valid_as_sent(&headers) {
+        if is_valid(&canonical) || is_valid_respelled(&headers) {
             return true;
         }
         canonical.len() <= RETRIED_REQUEST_LEN_MAX
             && original_headers(&headers, &self.signed_headers)
                 .iter()
-                .any(|headers| is_valid(&build(headers, &path)) || is_valid_as_sent(headers))
+                .any(|headers| is_valid(&build(headers, &path)) || is_valid_respelled(headers))
     }
 
     /// Returns the request's headers, with the signed ones that a presigned URL has in its query.
