@@ -49,6 +49,8 @@ pub struct S3HandlerConfig {
     pub body_idle_timeout: Duration,
     /// Bucket quota accounting.
     pub quotas: Arc<Quotas>,
+    /// Returns how many more bytes of objects the drives can hold.
+    pub free_space: Box<dyn Fn() -> u64 + Send + Sync>,
     /// Receives the buckets in which a public ACL had no effect.
     pub ignored_acls: Arc<IgnoredAcls>,
     /// Receives the events of reads and buckets, and knows the notification targets.
@@ -72,6 +74,7 @@ pub struct S3Handler {
     pub(crate) body_idle_timeout: Duration,
     pub(crate) iam: Arc<Iam>,
     pub(crate) quotas: Arc<Quotas>,
+    pub(crate) free_space: Box<dyn Fn() -> u64 + Send + Sync>,
     pub(crate) ignored_acls: Arc<IgnoredAcls>,
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) subscribe: EventSubscriber,
@@ -95,6 +98,7 @@ impl S3Handler {
             body_idle_timeout: config.body_idle_timeout,
             iam: config.iam,
             quotas: config.quotas,
+            free_space: config.free_space,
             ignored_acls: config.ignored_acls,
             notifier: config.notifier,
             subscribe: config.subscribe,

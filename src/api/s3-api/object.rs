@@ -7,6 +7,7 @@ pub(crate) mod form;
 pub(crate) mod lock;
 pub(crate) mod quota;
 pub(crate) mod tagging;
+mod veeam;
 
 use std::sync::OnceLock;
 
@@ -350,6 +351,43 @@ pub(crate) fn check_overrides(op: &ReadObject, req: &S3Request) -> Result<(), S3
     Ok(())
 }
 
+/// Applies the conditions and range of a read to content that is not a stored object. Returns the
+/// range to send, and the response without a body.
+pub(crate) fn plan_derived_read(
+    op: &ReadObject,
+    size: u64,
+    etag: &str,
+    modified: Timestamp,
+    content_type: &str,
+) -> Result<(ByteRange, S3Response), S3Error> {
+    op.conditions.check(etag, modified)?;
+    let applies = op
+        .if_range
+        .as_ref()
+        .is_none_or(|condition| condition.matches(etag, modified));
+    let partial = op
+        .range
+        .filter(|_| applies)
+        .map(|spec| resolve_range(spec, size));
+    let (range, response) = match partial.transpose()?.filter(|range| !range.is_empty()) {
+        Some(range) => {
+            let text = format!("bytes {}-{}/{}", range.start, range.end - 1, size);
+            (
+                range,
+                S3Response::empty(StatusCode::PARTIAL_CONTENT).with_header(CONTENT_RANGE, &text),
+            )
+        }
+        None => (ByteRange::full(size), S3Response::empty(StatusCode::OK)),
+    };
+    let response = response
+        .with_header(ETAG, &format!("\"{etag}\""))
+        .with_header(LAST_MODIFIED, &s3_types::http_date(modified))
+        .with_header(ACCEPT_RANGES, "bytes")
+        .with_header(CONTENT_TYPE, content_type)
+        .with_length(range.len());
+    Ok((range, response))
+}
+
 /// Resolves a `Range` header against the size of the data, or fails with `InvalidRange`.
 pub(crate) fn resolve_range(spec: RangeSpec, size: u64) -> Result<ByteRange, S3Error> {
     spec.resolve(size).map_err(|_| {
@@ -611,7 +649,10 @@ pub(crate) async fn get(
 ) -> Result<S3Response, S3Error> {
     let mut starter = ReadStarter::default();
     loop {
-        let plan = plan_read(handler, op, req, "GET").await?;
+        let plan = match plan_read(handler, op, req, "GET").await {
+            Ok(plan) => plan,
+            Err(error) => return veeam::read_instead(handler, op, req, "GET", error),
+        };
         let response = add_object_headers(S3Response::empty(plan.status), op, req, &plan);
         let range = plan.range;
         let sse_mode = plan.sse_mode.as_ref();
@@ -662,7 +703,10 @@ pub(crate) async fn head(
     op: &ReadObject,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let plan = plan_read(handler, op, req, "HEAD").await?;
+    let plan = match plan_read(handler, op, req, "HEAD").await {
+        Ok(plan) => plan,
+        Err(error) => return veeam::read_instead(handler, op, req, "HEAD", error),
+    };
     let response = add_object_headers(S3Response::empty(plan.status), op, req, &plan);
     let response = sse::add_headers(response, plan.sse_mode.as_ref());
     Ok(response.with_length(plan.range.len()))

@@ -129,6 +129,15 @@ impl Quotas {
         })
     }
 
+    /// Returns the bytes that counted against a bucket's quota at the last scan or, without a
+    /// quota, the size of its versions.
+    pub(crate) fn used_bytes(&self, bucket: &Bucket) -> u64 {
+        let usage = (self.usage)(bucket.id());
+        bucket
+            .quota
+            .map_or(usage.version_bytes, |_| usage.charged.bytes)
+    }
+
     /// Checks that a completed upload fits beside the bucket's objects.
     ///
     /// Its parts already count, so this reserves nothing. It fails if several nodes together

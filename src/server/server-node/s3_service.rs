@@ -37,7 +37,8 @@ pub fn default_request_slots(memory: u64) -> usize {
 }
 
 /// Connects an S3 handler to the components of a node. Its event streams are empty.
-pub fn s3_handler_config(node: &LocalNode, config: &Config) -> S3HandlerConfig {
+pub fn s3_handler_config(node: &Arc<LocalNode>, config: &Config) -> S3HandlerConfig {
+    let weak = Arc::downgrade(node);
     S3HandlerConfig {
         store: Arc::clone(&node.store),
         cluster_state: Arc::clone(&node.cluster_state),
@@ -50,10 +51,25 @@ pub fn s3_handler_config(node: &LocalNode, config: &Config) -> S3HandlerConfig {
         website: config.website_endpoint(),
         body_idle_timeout: config.limits.idle_timeout,
         quotas: Arc::clone(&node.quotas),
+        free_space: Box::new(move || weak.upgrade().map_or(0, |node| usable_free_bytes(&node))),
         ignored_acls: Arc::clone(&node.ignored_acls),
         notifier: Arc::clone(&node.sources.notifier),
         subscribe: Box::new(|_| mpsc::channel(1).1),
     }
+}
+
+/// Returns the free space of all online drives, without the parity of the `STANDARD` class.
+fn usable_free_bytes(node: &LocalNode) -> u64 {
+    let drives = node
+        .drive_metrics(true)
+        .into_iter()
+        .chain(node.drive_metrics(false));
+    drives
+        .filter(|drive| !drive.full && node.store.is_pool_in_use(drive.position.0))
+        .map(|drive| {
+            drive.free_bytes / drive.geometry.drives() as u64 * drive.geometry.data() as u64
+        })
+        .sum()
 }
 
 /// Passes requests to the S3 handler, which acquires a request slot after authentication.

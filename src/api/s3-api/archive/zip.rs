@@ -9,7 +9,6 @@ use auth::Action;
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::{Crc, Decompress, FlushDecompress};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use http::header::{ACCEPT_RANGES, CONTENT_RANGE, CONTENT_TYPE, ETAG, LAST_MODIFIED};
 use http::request::Parts;
 use http::{Method, StatusCode};
 use s3_types::{ErrorCode, EventName, ListObjectsV2, ListedObject, Page, ReadObject, S3Error};
@@ -20,7 +19,7 @@ use super::zip_format::{self, LOCAL_HEADER_LEN, TAIL_LEN, ZipMember};
 use crate::error::map_store_error;
 use crate::events::publish_read;
 use crate::handler::S3Handler;
-use crate::object::{self, apply_response_overrides, check_overrides, load_sse, resolve_range};
+use crate::object::{self, apply_response_overrides, check_overrides, load_sse};
 use crate::request::S3Request;
 use crate::request::authorization::{LISTING_KEYS, VersionTarget, authorize_version, look_up};
 use crate::response::{BodyError, ObjectBytes, S3Response};
@@ -189,35 +188,11 @@ async fn plan_read<'a>(
     let member = last.ok_or(ErrorCode::NoSuchKey)?;
     let etag = archive.member_etag(path).to_string();
     let modified = archive.header.modified;
-    op.conditions.check(&etag, modified)?;
-    let applies = op
-        .if_range
-        .as_ref()
-        .is_none_or(|condition| condition.matches(&etag, modified));
-    let partial = op
-        .range
-        .filter(|_| applies)
-        .map(|spec| resolve_range(spec, member.size));
-    let (range, response) = match partial.transpose()?.filter(|range| !range.is_empty()) {
-        Some(range) => {
-            let text = format!("bytes {}-{}/{}", range.start, range.end - 1, member.size);
-            (
-                range,
-                S3Response::empty(StatusCode::PARTIAL_CONTENT).with_header(CONTENT_RANGE, &text),
-            )
-        }
-        None => (
-            ByteRange::full(member.size),
-            S3Response::empty(StatusCode::OK),
-        ),
-    };
-    let content_type = mime_guess::from_path(path).first_raw();
-    let response = response
-        .with_header(ETAG, &format!("\"{etag}\""))
-        .with_header(LAST_MODIFIED, &s3_types::http_date(modified))
-        .with_header(ACCEPT_RANGES, "bytes")
-        .with_header(CONTENT_TYPE, content_type.unwrap_or("binary/octet-stream"))
-        .with_length(range.len());
+    let content_type = mime_guess::from_path(path)
+        .first_raw()
+        .unwrap_or("binary/octet-stream");
+    let (range, response) =
+        object::plan_derived_read(op, member.size, &etag, modified, content_type)?;
     let response = object::with_version(response, versioned, archive.header.version);
     let response = sse::add_headers(response, archive.sse_mode.as_ref());
     Ok((
