@@ -32,7 +32,7 @@ use server_http::counters::Metrics;
 use server_http::listen::{AlpnHandler, HttpServer, Service};
 use server_http::tls::Certificates;
 use server_node::bucket_usage::UsageSnapshot;
-use server_node::cluster::initial_buckets::create_initial_buckets;
+use server_node::cluster::initial_buckets::{create_initial_buckets, watch_bucket_directories};
 use server_node::cluster::{
     ClusterError, ClusterHandle, PeerAcceptor, StartedNode, StartupContext, start_single_node,
 };
@@ -696,6 +696,7 @@ impl BackgroundTasks {
         let mut tasks = spawn_drive_monitors(started, context.control);
         let conditions = ClusterConditions::new(started, &context.metrics.demand);
         tasks.spawn(store.queue().run());
+        tasks.spawn(watch_bucket_directories(started));
         let maintenance =
             Maintenance::start_with_environment(Arc::clone(store), schedules, conditions);
         let runner = maintenance.runner();
