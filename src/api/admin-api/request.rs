@@ -8,6 +8,7 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use iam::IncomingBody;
 use s3_types::{ErrorCode, S3Error};
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tokio::time::timeout;
 use types::BucketName;
 
@@ -28,9 +29,26 @@ pub(crate) async fn read_body(incoming: IncomingBody, len_max: usize) -> Result<
     Ok(body.to_bytes())
 }
 
+/// Parses a JSON body. A field that is `null` counts as absent.
 pub(crate) fn from_json<T: DeserializeOwned>(document: &[u8]) -> Result<T, S3Error> {
+    let parsed = serde_json::from_slice(document).and_then(|mut value: Value| {
+        remove_null_fields(&mut value);
+        serde_json::from_value(value)
+    });
     // The parser's message is dropped because it may quote a secret.
-    serde_json::from_slice(document).map_err(|_| ErrorCode::XMinioAdminConfigBadJSON.into())
+    parsed.map_err(|_| ErrorCode::XMinioAdminConfigBadJSON.into())
+}
+
+/// Policy documents are left to their own parser: dropping a condition would widen them.
+fn remove_null_fields(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_null_fields),
+        Value::Object(fields) if !fields.contains_key("Statement") => {
+            fields.retain(|_, field| !field.is_null());
+            fields.values_mut().for_each(remove_null_fields);
+        }
+        _ => {}
+    }
 }
 
 /// Splits a comma-separated list of names.

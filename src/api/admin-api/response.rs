@@ -53,6 +53,19 @@ pub(crate) fn response_with_type(content_type: &'static str, document: Bytes) ->
     response
 }
 
+/// Logs and reports a part of an accepted request that has no effect.
+pub(crate) fn with_warning(mut response: AdminResponse, warning: Option<&str>) -> AdminResponse {
+    if let Some(warning) = warning {
+        tracing::warn!(warning, "accepted a setting that has no effect");
+        if let Ok(value) = HeaderValue::from_str(warning) {
+            response
+                .headers_mut()
+                .insert(s3_types::WARNING_HEADER, value);
+        }
+    }
+    response
+}
+
 /// Formats milliseconds since the Unix epoch as ISO 8601.
 pub fn format_time(millis: u64) -> String {
     iso8601(Timestamp::from_millis(millis))
@@ -76,13 +89,15 @@ pub fn map_propose_error(error: &ProposeError) -> S3Error {
         CommandError::NoSuchUser => ErrorCode::XMinioAdminNoSuchUser,
         CommandError::NoSuchGroup => ErrorCode::XMinioAdminNoSuchGroup,
         CommandError::NoSuchPolicy => ErrorCode::XMinioAdminNoSuchPolicy,
-        CommandError::NoSuchKey => ErrorCode::XMinioAdminNoSuchAccessKey,
+        CommandError::NoSuchKey => ErrorCode::XMinioAdminNoSuchServiceAccount,
         CommandError::NoSuchJob => ErrorCode::XMinioAdminNoSuchJob,
         CommandError::TooManyJobs => ErrorCode::SlowDown,
         CommandError::Conflict => ErrorCode::OperationAborted,
         CommandError::NoSuchRevision => ErrorCode::XMinioAdminInvalidArgument,
-        CommandError::NameTaken | CommandError::NameUsedByRoot => {
-            ErrorCode::XMinioInvalidIAMCredentials
+        CommandError::NameTaken => ErrorCode::XMinioInvalidIAMCredentials,
+        CommandError::NameUsedByRoot => {
+            let message = "Credential is not allowed to be same as admin access key";
+            return S3Error::new(ErrorCode::XMinioInvalidIAMCredentials, message);
         }
         CommandError::PolicyInUse => ErrorCode::XMinioIAMPolicyInUse,
         CommandError::GroupNotEmpty => ErrorCode::XMinioAdminGroupNotEmpty,

@@ -15,7 +15,7 @@ pub(crate) const BATCH_JOB_MESSAGE: &str =
     "Only keyrotate batch jobs are supported; replicate and expire are not supported yet.";
 pub(crate) const BUCKET_SETTING_MESSAGE: &str = "This bucket setting is not supported yet.";
 pub(crate) const TARGET_OPTION_MESSAGE: &str =
-    "Synchronous replication and the proxying of reads to a remote target are not supported.";
+    "Synchronous replication is not supported: writes never wait for the target. Omit --sync.";
 pub(crate) const TRACE_TYPE_MESSAGE: &str =
     "Replication, tiering, expiry and FTP cannot be traced.";
 
@@ -49,7 +49,7 @@ mod tests {
     #[test]
     fn only_listed_routes_return_not_implemented() {
         for (path, code) in [
-            ("site-replication/info", ErrorCode::NotImplemented),
+            ("site-replication/add", ErrorCode::NotImplemented),
             ("tier/COLD", ErrorCode::NotImplemented),
             ("generate-job", ErrorCode::XMinioAdminVersionMismatch),
             ("add-user", ErrorCode::MethodNotAllowed),

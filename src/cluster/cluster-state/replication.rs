@@ -114,6 +114,10 @@ pub struct TargetConfig {
     pub health_check_secs: u64,
     /// Whether the server lacks MinIO's replication protocol, and so assigns its own version IDs.
     pub is_plain_s3: bool,
+    /// Whether the client left MinIO's proxying of reads enabled. Reads are never proxied, but
+    /// provisioning tools repeat a change until they read it back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub requests_proxy: bool,
 }
 
 /// A request to check versions at the target again, although they were replicated.

@@ -362,6 +362,10 @@ actions! {
         KMSKeyStatus
         /// List batch jobs and read their progress.
         ListBatchJobs
+        /// List the storage tiers.
+        ListTier
+        /// Read the state of site replication.
+        SiteReplicationInfo
         /// List the groups.
         ListGroups
         /// List the service accounts of other users.

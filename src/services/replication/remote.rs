@@ -206,7 +206,13 @@ impl Remote {
         if source.versioning != Versioning::Enabled {
             return Err(ErrorCode::ReplicationSourceNotVersionedError.into());
         }
-        let found = self.fetch_bucket().await.map_err(unusable)?;
+        let found = self.fetch_bucket().await.map_err(|error| {
+            if error.code() != "NoSuchBucket" {
+                return unusable(error);
+            }
+            let code = ErrorCode::XMinioAdminRemoteTargetNotFoundError;
+            S3Error::new(code, format!("{}: {error}", code.message()))
+        })?;
         // A deployment refuses foreign versions with IDs that it may issue itself.
         if found.deployment == deployment {
             let message = "A deployment cannot be its own replication target. Use another server.";

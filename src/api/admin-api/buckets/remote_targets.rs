@@ -18,7 +18,9 @@ use types::{BucketName, DeploymentId};
 use crate::context::AdminContext;
 use crate::request::{invalid_argument, parse_bucket};
 use crate::response::streaming::stream_lines;
-use crate::response::{AdminResponse, empty_response, json_response, raw_json_response, to_json};
+use crate::response::{
+    AdminResponse, empty_response, json_response, raw_json_response, to_json, with_warning,
+};
 use crate::unsupported::{self, feature_error};
 
 /// Maximum length of each text setting of a target, in bytes.
@@ -199,7 +201,7 @@ fn list(
             bandwidth_limit: config.bandwidth.unwrap_or(0),
             replication_sync: false,
             health_check_duration: config.health_check_secs * 1_000_000_000,
-            disable_proxy: true,
+            disable_proxy: !config.requests_proxy,
             total_downtime: report.map_or(0, |report| report.downtime),
             is_online: report.is_none_or(|report| report.is_online),
             latency: report.map(|report| report.latency).unwrap_or_default(),
@@ -220,10 +222,10 @@ async fn set(
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
     let request: BucketTarget = ctx.decrypt_json_body().await?;
-    // Clients ask for proxying unless told otherwise, so only an explicit request is rejected.
+    // Clients ask for proxying unless told otherwise, so only an explicit request gets a warning.
     let enables_proxy =
         updated.is_some_and(|fields| fields.contains("proxy")) && !request.disable_proxy;
-    if request.replication_sync || enables_proxy {
+    if request.replication_sync {
         return Err(feature_error(unsupported::TARGET_OPTION_MESSAGE));
     }
     let mut config = parse_server(&request)?;
@@ -273,7 +275,8 @@ async fn set(
     )
     .await?;
     record_server(name, bucket, id, identity, is_moved, ctx).await?;
-    response
+    let warning = "Reads of missing objects are never proxied to the remote target.";
+    Ok(with_warning(response?, enables_proxy.then_some(warning)))
 }
 
 /// Records which server a target is, and starts a resync if it has a new address.
@@ -342,6 +345,9 @@ fn update_config(
     if names.contains("path") {
         config.virtual_hosted = new.virtual_hosted;
     }
+    if names.contains("proxy") {
+        config.requests_proxy = new.requests_proxy;
+    }
     if names.contains("bandwidth") {
         config.bandwidth = new.bandwidth;
     }
@@ -401,5 +407,6 @@ pub(crate) fn parse_server(request: &BucketTarget) -> Result<TargetConfig, S3Err
             secs => secs.min(HEALTH_CHECK_MAX_SECS),
         },
         is_plain_s3: false,
+        requests_proxy: !request.disable_proxy,
     })
 }

@@ -69,7 +69,7 @@ impl IdpOp {
                     info: effective_values(&section, &settings, ctx),
                     name: section.target,
                 };
-                if info.info.is_empty() {
+                if info.info.is_empty() && info.name != DEFAULT_TARGET {
                     return Err(ErrorCode::XMinioAdminNoSuchConfigTarget.into());
                 }
                 ctx.encrypted_json_response(&info).await
@@ -79,7 +79,7 @@ impl IdpOp {
                      Disable it instead.";
                 Err(S3Error::new(ErrorCode::XMinioConfigError, reason))
             }
-            Self::Remove(section) if !is_set(&section) => {
+            Self::Remove(section) if !is_set(&section) && section.target != DEFAULT_TARGET => {
                 Err(ErrorCode::XMinioAdminNoSuchConfigTarget.into())
             }
             Self::Add(section) if is_set(&section) => {

@@ -22,9 +22,19 @@ pub(crate) async fn update(ctx: &AdminContext) -> Result<AdminResponse, S3Error>
     let group = request.group;
     let users = request.members.unwrap_or_default();
     check_name(&group)?;
-    // A group cannot be created disabled: it would be enabled until a second request.
-    if group.is_empty() || !request.is_remove && request.group_status == "disabled" {
+    if group.is_empty() {
         return Err(ErrorCode::XMinioAdminInvalidArgument.into());
+    }
+    // A group cannot be created disabled: it would be enabled until a second request.
+    let is_enabled = ctx
+        .state
+        .identities
+        .groups
+        .get(&group)
+        .is_none_or(|group| group.enabled);
+    if is_enabled && !request.is_remove && request.group_status == "disabled" {
+        let message = "Adding members cannot disable a group. Use `admin group disable` first.";
+        return Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message));
     }
     // The LDAP server manages the group memberships of its users.
     if !request.is_remove && !users.iter().all(|name| Realm::Builtin.contains(name)) {

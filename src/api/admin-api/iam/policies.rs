@@ -56,16 +56,17 @@ pub(crate) async fn put(name: String, text: String, ctx: &AdminContext) -> Resul
         .await
 }
 
-/// Removes a policy. Removing an overridden built-in policy restores the original.
+/// Removes a policy, if it exists. Removing an overridden built-in policy restores the original.
 pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let replaced = ctx.state.identities.policies.contains_key(&name);
     if built_in(&name).is_some() && !replaced {
         let message = "A built-in policy cannot be removed.";
         return Err(S3Error::new(ErrorCode::XMinioIAMActionNotAllowed, message));
     }
-    ctx.change_iam(IdentityChange::RemovePolicy { name })
-        .await?;
-    Ok(empty_response())
+    match ctx.change_iam(IdentityChange::RemovePolicy { name }).await {
+        Err(error) if error.code != ErrorCode::XMinioAdminNoSuchPolicy => Err(error),
+        _ => Ok(empty_response()),
+    }
 }
 
 pub(crate) fn list(

@@ -24,6 +24,8 @@ const POLICY_MAX: usize = 4096;
 const NAME_LEN_MAX: usize = 256;
 /// Maximum number of ended keys that the creation of a key removes.
 const PURGED_KEYS_MAX: usize = 8;
+/// What Go clients send for a time that is not set.
+const UNSET_TIME: &str = "0001-01-01T00:00:00Z";
 /// The policy condition key for that lifetime, in seconds.
 const LIFETIME_CONDITION_KEY: &str = "svc:DurationSeconds";
 
@@ -65,7 +67,7 @@ pub(crate) fn apply_attributes(
         }
         *text = new.unwrap_or_else(|| std::mem::take(text));
     }
-    if let Some(expiry) = attributes.expiration {
+    if let Some(expiry) = attributes.expiration.filter(|time| time != UNSET_TIME) {
         let expiry = parse_iso8601(&expiry)
             .ok_or_else(|| invalid("The expiration must be an ISO 8601 timestamp."))?
             .as_millis();
@@ -145,17 +147,35 @@ pub(crate) async fn create(
     // An IAM import creates LDAP users without looking up their groups.
     let stored = ctx.state.identities.users.get(&owner);
     let lacks_groups = stored.is_some_and(|user| user.login.as_deref() == Some(""));
+    let missing = format!("Specified target user {owner} does not exist");
     let owner = match ctx.ldap {
         Some(_) if !is_known || lacks_groups => ctx.sync_ldap_user(&owner).await?,
         _ => is_known.then_some(owner),
     };
-    let owner = owner.ok_or(ErrorCode::XMinioAdminNoSuchUser)?;
+    let owner = owner.ok_or_else(|| S3Error::new(ErrorCode::XMinioAdminNoSuchUser, missing))?;
     check_credential(&key.credential)?;
     key.owner = Some(owner).filter(|owner| owner != ctx.root_access_key());
     delegation::check_key(None, &key, ctx)?;
     purge_ended(ctx.owner_of(&key), ctx).await?;
-    set(key.clone(), None, ctx).await?;
-    Ok(key)
+    let name = &key.credential.access_key;
+    match set(key.clone(), None, ctx).await {
+        Err(error)
+            if error.code == ErrorCode::XMinioInvalidIAMCredentials
+                && name != ctx.root_access_key() =>
+        {
+            let other = ctx.state.identities.service_accounts.get(name);
+            let is_own = other.is_some_and(|other| other.owner == key.owner);
+            let cause = if is_own {
+                "already taken"
+            } else {
+                "is taken by another user"
+            };
+            let code = ErrorCode::XMinioIAMServiceAccountNotAllowed;
+            let message = format!("{}: the service account access key {cause}", code.message());
+            Err(S3Error::new(code, message))
+        }
+        result => result.map(|()| key),
+    }
 }
 
 /// Returns whether a service account has expired, or was revoked with its federated owner.
@@ -177,7 +197,7 @@ async fn purge_ended(user: &str, ctx: &AdminContext) -> Result<(), S3Error> {
             .await
         {
             // A concurrent request removed it.
-            Err(error) if error.code == ErrorCode::XMinioAdminNoSuchAccessKey => {}
+            Err(error) if error.code == ErrorCode::XMinioAdminNoSuchServiceAccount => {}
             result => result?,
         }
     }
@@ -270,7 +290,9 @@ async fn set(
 }
 
 pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    delegation::check_owner(find(&name, ctx)?, ctx)?;
+    let missing =
+        |error: S3Error| S3Error::new(error.code, "The specified service account is not found");
+    delegation::check_owner(find(&name, ctx).map_err(missing)?, ctx)?;
     ctx.change_iam(IdentityChange::RemoveServiceAccount { name })
         .await?;
     Ok(no_content_response())
@@ -409,5 +431,5 @@ pub(crate) fn accounts_of_user(user: &str, ctx: &AdminContext) -> Vec<AccessKeyI
 
 fn find<'a>(name: &str, ctx: &'a AdminContext) -> Result<&'a ServiceAccount, S3Error> {
     let key = ctx.state.identities.service_accounts.get(name);
-    key.ok_or_else(|| ErrorCode::XMinioAdminNoSuchAccessKey.into())
+    key.ok_or_else(|| ErrorCode::XMinioAdminNoSuchServiceAccount.into())
 }

@@ -100,7 +100,11 @@ impl JobOp {
             }
             Self::Cancel(name) => {
                 let cancel = KeysChange::Cancel(find(&ctx.state, &name)?.0);
-                ctx.propose(Command::Keys(cancel)).await?;
+                match ctx.propose(Command::Keys(cancel)).await {
+                    // The job has already ended.
+                    Err(error) if error.code == ErrorCode::XMinioAdminNoSuchJob => {}
+                    result => result?,
+                }
                 Ok(no_content_response())
             }
         }

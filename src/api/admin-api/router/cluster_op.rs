@@ -10,7 +10,7 @@ use crate::config::idp;
 use crate::context::AdminContext;
 use crate::iam::import::ImportResponse;
 use crate::iam::{export, import};
-use crate::response::AdminResponse;
+use crate::response::{AdminResponse, raw_json_response};
 use crate::{buckets, config};
 
 /// A deployment-wide operation with its parsed query parameters.
@@ -25,6 +25,10 @@ pub(crate) enum ClusterOp {
     ImportBuckets(Option<String>),
     Settings(config::ConfigOp),
     Providers(idp::IdpOp),
+    /// Reports that there are no storage tiers.
+    ListTiers,
+    /// Reports with this document that site replication is off.
+    SiteReplicationInfo(&'static str),
 }
 
 /// Maximum size of an uploaded archive, in bytes.
@@ -47,6 +51,11 @@ impl ClusterOp {
         }
         Ok(Some(match (method.as_str(), path) {
             ("PUT", "set-bucket-quota") => Self::SetQuota(required_bucket()?),
+            ("GET", "tier" | "tier-stats") => Self::ListTiers,
+            ("GET", "site-replication/info") => Self::SiteReplicationInfo(r#"{"enabled":false}"#),
+            ("GET", "site-replication/status" | "site-replication/metainfo") => {
+                Self::SiteReplicationInfo(r#"{"Enabled":false}"#)
+            }
             ("GET", "export-iam") => Self::ExportIam,
             ("PUT", "import-iam") => Self::ImportIam(ImportResponse::StatusOnly),
             ("PUT", "import-iam-v2") => Self::ImportIam(ImportResponse::Report),
@@ -60,6 +69,8 @@ impl ClusterOp {
     pub(crate) fn required_actions(&self) -> &'static [Action] {
         match self {
             Self::SetQuota(_) => &[Action::SetBucketQuota],
+            Self::ListTiers => &[Action::ListTier],
+            Self::SiteReplicationInfo(_) => &[Action::SiteReplicationInfo],
             Self::ExportIam => &[Action::ExportIAM],
             Self::ImportIam(_) => &[Action::ImportIAM],
             Self::ExportBuckets(_) => &[Action::ExportBucketMetadata],
@@ -86,6 +97,8 @@ impl ClusterOp {
     pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         match self {
             Self::SetQuota(bucket) => quota::set(bucket, ctx).await,
+            Self::ListTiers => Ok(raw_json_response("[]")),
+            Self::SiteReplicationInfo(document) => Ok(raw_json_response(document)),
             Self::ExportIam => export::export_iam(ctx),
             Self::ImportIam(format) => import::import_iam(format, ctx).await,
             Self::ExportBuckets(only) => buckets::export(only.as_deref(), ctx),

@@ -310,6 +310,16 @@ pub(super) const ROUTES: &[Route] = routes! {
         /// Lists recent replication failures.
         GET "replication/mrf" ["ReplicationDiff"] "bucket! node",
             Empty => Lines<replication::RecentFailure>;
+        /// Lists the storage tiers. There are none.
+        GET "tier" ["ListTier"], Empty => Vec<Object>;
+        /// Returns the usage of storage tiers. There are none.
+        GET "tier-stats" ["ListTier"], Empty => Vec<Object>;
+        /// Returns the peers of site replication. It is always off.
+        GET "site-replication/info" ["SiteReplicationInfo"], Empty => Object;
+        /// Returns the status of site replication. It is always off.
+        GET "site-replication/status" ["SiteReplicationInfo"], Empty => Object;
+        /// Returns the metadata of site replication. It is always off.
+        GET "site-replication/metainfo" ["SiteReplicationInfo"], Empty => Object;
     }
 
     "Standby site" {
