@@ -16,7 +16,7 @@ use settings::table::{api, target};
 use settings::{Group, Key, Section, Settings, format_line, subsystems};
 
 use crate::context::AdminContext;
-use crate::response::{AdminResponse, empty_response, format_time, json_response};
+use crate::response::{AdminResponse, empty_response, format_time, json_response, with_warning};
 
 /// Response header that indicates that no restart is needed.
 const APPLIED_HEADER: &str = "x-minio-config-applied";
@@ -91,24 +91,15 @@ impl ConfigOp {
 
     pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         match self {
-            Self::Get(name) => {
-                let settings = stored_settings(ctx);
-                let section = Section::parse(&name).map_err(config_error)?;
-                let sections = if name.contains(':') {
-                    BTreeSet::from([section])
-                } else {
-                    sections(section.subsystem, &settings, ctx)
-                };
-                let sections = sections.iter();
-                let lines = sections.map(|section| format_section(section, &settings, ctx, false));
-                ctx.encrypted_text_response(lines.collect()).await
-            }
+            Self::Get(name) => ctx.encrypted_text_response(get(&name, ctx)?).await,
             Self::Set => {
                 let text = ctx.decrypt_text_body().await?;
-                update_settings(ctx, |settings| {
-                    settings.set_all(&text).map_err(config_error)
-                })
-                .await
+                let warning = Settings::parse(&text).map_err(config_error)?.warning();
+                let set = |settings: &mut Settings| settings.set_all(&text).map_err(config_error);
+                Ok(with_warning(
+                    update_settings(ctx, set).await?,
+                    warning.as_deref(),
+                ))
             }
             Self::Validate => {
                 let text = ctx.decrypt_text_body().await?;
@@ -120,6 +111,12 @@ impl ConfigOp {
             }
             Self::Reset => {
                 let text = ctx.decrypt_text_body().await?;
+                let name = text.split_whitespace().next().unwrap_or_default();
+                let section = Section::parse(name).map_err(config_error)?;
+                if !sections(section.subsystem, &stored_settings(ctx), ctx).contains(&section) {
+                    let message = format!("sub-system {name} already deleted or does not exist");
+                    return Err(S3Error::new(ErrorCode::XMinioConfigNotFoundError, message));
+                }
                 update_settings(ctx, |settings| settings.reset(&text).map_err(config_error)).await
             }
             Self::Help(subsystem, key, variables) => help(&subsystem, &key, variables),
@@ -132,18 +129,43 @@ impl ConfigOp {
                 let mut history = ctx.state.settings.history.iter();
                 let entry = history.find(|revision| revision.id == id);
                 let entry = entry.ok_or_else(no_such_revision)?;
-                replace(ctx, &entry.text).await
+                replace(ctx, Settings::parse(&entry.text).map_err(config_error)?).await
             }
             Self::Export => {
                 let settings = stored_settings(ctx);
                 let all = subsystems();
                 let all = all.flat_map(|subsystem_def| sections(subsystem_def, &settings, ctx));
+                let all: BTreeSet<Section> = all.chain(settings.all_sections().cloned()).collect();
                 // Secrets are included, so that the export can be imported again.
-                let lines = all.map(|section| format_section(&section, &settings, ctx, true));
+                let lines = all
+                    .iter()
+                    .map(|section| format_section(section, &settings, ctx, true));
                 ctx.encrypted_text_response(lines.collect()).await
             }
-            Self::Import => replace(ctx, &ctx.decrypt_text_body().await?).await,
+            Self::Import => {
+                let text = ctx.decrypt_text_body().await?;
+                replace(ctx, Settings::import(&text).map_err(config_error)?).await
+            }
         }
+    }
+}
+
+/// Formats `SUBSYSTEM` with all its targets, `SUBSYSTEM:TARGET`, or the default one, `SUBSYSTEM:`.
+fn get(key: &str, ctx: &AdminContext) -> Result<String, S3Error> {
+    let settings = stored_settings(ctx);
+    let name = key.strip_suffix(':').unwrap_or(key);
+    let section = Section::parse(name).map_err(config_error)?;
+    let all = sections(section.subsystem, &settings, ctx);
+    let render = |section: &Section| format_section(section, &settings, ctx, false);
+    match key.split_once(':') {
+        None => Ok(all.iter().map(render).collect()),
+        // Target names are stored in lower case, but clients search for their own spelling.
+        Some(_) if all.contains(&section) => {
+            Ok(render(&section).replacen(&name.to_lowercase(), name, 1))
+        }
+        Some((subsystem, target)) => Err(config_error(format!(
+            "there is no target `{target}` for subsystem `{subsystem}`"
+        ))),
     }
 }
 
@@ -206,19 +228,23 @@ fn format_section(
         (key.name, displayed)
     };
     let text: String = variables.collect();
+    // Tuning without effect appears only once it is set.
+    let stored = values.into_iter().flat_map(|values| values.keys().copied());
+    let tuning = stored.filter(|key| !section.subsystem.keys.contains(*key));
     let values = keys
+        .chain(tuning)
         .map(value)
         .filter(|pair| *pair != (target::COMMENT.name, ""));
     text + &format_line(section, values) + "\n"
 }
 
-async fn replace(ctx: &AdminContext, text: &str) -> Result<AdminResponse, S3Error> {
-    let new = Settings::import(text).map_err(config_error)?;
-    update_settings(ctx, |settings| {
+async fn replace(ctx: &AdminContext, new: Settings) -> Result<AdminResponse, S3Error> {
+    let warning = new.warning();
+    let updated = update_settings(ctx, |settings| {
         *settings = new;
         Ok(())
-    })
-    .await
+    });
+    Ok(with_warning(updated.await?, warning.as_deref()))
 }
 
 /// Validates and commits a settings change. It is in effect on all nodes when this returns.

@@ -88,6 +88,13 @@ impl<'a> AdminRequest<'a> {
         self.client.send(&self.request).await.map(drop)
     }
 
+    /// Sends the request and returns the server's warning, which is empty if there is none.
+    pub async fn read_warning(self) -> Result<String, Error> {
+        self.client.require_secret()?;
+        let response = self.client.send(&self.request).await?;
+        Ok(response.header(s3_types::WARNING_HEADER).to_owned())
+    }
+
     /// Sends the request and parses the JSON response.
     pub async fn read_json<T: DeserializeOwned>(self) -> Result<T, Error> {
         self.client.require_secret()?;

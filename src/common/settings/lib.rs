@@ -20,6 +20,7 @@
 
 mod choices;
 mod declare;
+mod ignored;
 mod names;
 mod stored;
 mod syntax;

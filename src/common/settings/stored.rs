@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 
 use crate::declare::{Group, Key, REDACTED, Setting};
+use crate::ignored::{self, MISSING_FEATURES, tuning_key};
 use crate::names::subsystems;
-use crate::table::{audit_webhook, notify_postgres};
+use crate::table::{audit_webhook, notify_postgres, storage_class};
 
 /// The target name of a subsystem's default section.
 pub const DEFAULT_TARGET: &str = "_";
@@ -54,7 +55,9 @@ impl Section {
     /// Fails if the subsystem is unknown, or cannot have this target.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let (name, target) = text.split_once(':').unwrap_or((text, DEFAULT_TARGET));
-        let subsystem = subsystems().find(|def| def.name == name);
+        let subsystem = subsystems()
+            .chain(ignored::groups())
+            .find(|def| def.name == name);
         let subsystem =
             subsystem.ok_or_else(|| config_error(format!("unknown sub-system {name}")))?;
         let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
@@ -105,7 +108,8 @@ impl Section {
     pub fn key(&self, name: &str) -> Result<&'static Key, ConfigError> {
         let subsystem = self.subsystem.name;
         let keys = self.subsystem.runtime_keys();
-        keys.clone().find(|key| key.name == name).ok_or_else(|| {
+        let key = keys.clone().find(|key| key.name == name);
+        key.or_else(|| tuning_key(subsystem, name)).ok_or_else(|| {
             let known: Vec<&str> = keys.map(|key| key.name).collect();
             let known = known.join(", ");
             config_error(format!(
@@ -186,11 +190,25 @@ impl Settings {
                 "sub-system {name} needs a key and a value"
             )));
         }
+        if MISSING_FEATURES.contains(section.subsystem) {
+            let enable = pairs.iter().rfind(|(key, _)| key == "enable");
+            return match enable.and_then(|(_, value)| types::parse_bool(value)) {
+                Some(false) => Ok(()),
+                _ => Err(config_error(format!(
+                    "sub-system {name} is not supported; it can only be set to enable=off"
+                ))),
+            };
+        }
         let values = self.0.entry(section.clone()).or_default();
         for (name, value) in pairs {
             let key = section.key(&name)?;
             if value.is_empty() || value == key.default {
                 values.remove(key);
+            } else if key.is_invalid_tuning(&value) {
+                return Err(config_error(format!(
+                    "{section} {name}: {value:?} is not of the type {}",
+                    key.kind
+                )));
             } else {
                 values.insert(key, value);
             }
@@ -255,6 +273,27 @@ impl Settings {
         let replace =
             |message: String, (variable, name): &(String, String)| message.replace(variable, name);
         names.iter().fold(message.to_owned(), replace)
+    }
+
+    /// Names the settings that have no effect, if there are any.
+    pub fn warning(&self) -> Option<String> {
+        let mut names = Vec::new();
+        for (section, values) in &self.0 {
+            let keys = values.keys().copied();
+            let keys = keys.filter(|key| key.is_ignored() || **key == storage_class::OPTIMIZE.key);
+            names.extend(keys.map(|key| format!("{section} {}", key.name)));
+        }
+        (!names.is_empty()).then(|| {
+            format!(
+                "These settings are stored, but have no effect: {}.",
+                names.join(", ")
+            )
+        })
+    }
+
+    /// Returns all sections that have values.
+    pub fn all_sections(&self) -> impl Iterator<Item = &Section> {
+        self.0.keys()
     }
 
     /// Formats the settings with secrets redacted.
@@ -520,14 +559,22 @@ mod tests {
     #[test]
     fn errors_name_the_invalid_part() {
         for (text, message) in [
-            ("notify_mysql table=x", "unknown sub-system notify_mysql"),
+            ("tides high=x", "unknown sub-system tides"),
+            (
+                "policy_plugin url=x",
+                "sub-system policy_plugin is not supported; it can only be set to enable=off",
+            ),
+            (
+                "heal max_io=x",
+                "heal max_io: \"x\" is not of the type number",
+            ),
             (
                 "notify_redis:skip_verify tls=on",
                 "invalid target name \"skip_verify\": its variables would be mistaken for those of tls_skip_verify",
             ),
             (
-                "scanner cycle=1m",
-                "unknown key cycle of sub-system scanner, which has speed",
+                "scanner pace=1m",
+                "unknown key pace of sub-system scanner, which has speed",
             ),
             ("api", "sub-system api needs a key and a value"),
             ("api requests_max", "\"requests_max\" is not KEY=VALUE"),
@@ -541,8 +588,8 @@ mod tests {
         }
         let mut settings = Settings::default();
         assert_eq!(
-            error_message(settings.reset("etcd")),
-            "unknown sub-system etcd"
+            error_message(settings.reset("tides")),
+            "unknown sub-system tides"
         );
         let two = settings.set("site region=\"a\nscanner speed=fast\"");
         assert_eq!(error_message(two), "a value must not contain a line break");

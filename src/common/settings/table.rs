@@ -80,8 +80,8 @@ table! {
         /// `REDUCED_REDUNDANCY` parity. At most the standard parity.
         RRS: String = text(), unset("`EC:1`; `EC:0` if the standard parity is 0"),
             labelled("Reduced redundancy parity");
-        /// Must be availability: parity is always raised while drives are offline. As a variable,
-        /// `capacity` is ignored with a warning.
+        /// Has no effect: parity is always raised while drives are offline. `capacity` causes a
+        /// warning.
         OPTIMIZE: String = text(), default("availability"), compatibility_only();
         COMMENT from target;
     }

@@ -98,10 +98,12 @@ impl Config {
     ///
     /// Fails if a setting is invalid, with or without the overrides.
     pub fn validate_settings(&self, stored: &Settings) -> Result<Self, Error> {
-        // As a variable, `capacity` only causes a warning. A stored setting must take effect.
-        if stored.get(&storage_class::OPTIMIZE).is_some() {
+        if stored
+            .get(&storage_class::OPTIMIZE)
+            .is_some_and(|value| value != "capacity")
+        {
             let name = format!("MINIO_{}", storage_class::OPTIMIZE.variable());
-            return Err(Error::setting(name, "only availability is supported"));
+            return Err(Error::setting(name, "neither availability nor capacity"));
         }
         let without_env = Self {
             region: None,
@@ -240,7 +242,7 @@ mod tests {
         for invalid in [
             "scanner speed=5",
             "api root_access=maybe",
-            "storage_class optimize=capacity",
+            "storage_class optimize=speed",
             "limits state_size=449MiB",
             "limits user_bucket_size=8",
             "identity_openid config_url=https://idp",

@@ -2,7 +2,7 @@
 //! including defaults.
 
 use super::{
-    ConfigError, Section, Settings, config_error, content_lines, format_line, parse_pairs,
+    ConfigError, Key, Section, Settings, config_error, content_lines, format_line, parse_pairs,
     split_section,
 };
 
@@ -32,7 +32,11 @@ struct ExportEntry<'a> {
 
 impl ExportEntry<'_> {
     fn is_known(&self) -> bool {
-        Section::parse(self.section).is_ok_and(|section| section.key(&self.key).is_ok())
+        self.declaration().is_some()
+    }
+
+    fn declaration(&self) -> Option<&'static Key> {
+        Section::parse(self.section).ok()?.key(&self.key).ok()
     }
 
     /// Returns whether the entry is empty, a MinIO default, or in an ignored subsystem.
@@ -67,10 +71,14 @@ impl Settings {
             };
             entries.extend(parse_pairs(rest)?.into_iter().map(to_entry));
         }
-        if !entries
+        let is_from_minio = |entry: &ExportEntry<'_>| {
+            entry.declaration().is_none_or(Key::is_ignored) && entry.is_ignorable()
+        };
+        // Sarsen's export can contain such tuning too, but only it has this subsystem.
+        let is_own = entries
             .iter()
-            .any(|entry| !entry.is_known() && entry.is_ignorable())
-        {
+            .any(|entry| entry.section == crate::table::limits::GROUP.name);
+        if is_own || !entries.iter().any(is_from_minio) {
             return Self::parse(text);
         }
         entries.retain(|entry| !entry.is_ignorable());
@@ -124,13 +132,18 @@ mod tests {
     }
 
     #[test]
+    fn keeps_tuning_that_was_set_explicitly() {
+        let customized = MINIO_EXPORT.replace("sync_events=off", "sync_events=on");
+        assert!(import_text(&customized).unwrap().contains("sync_events=on"));
+        let native = "heal bitrotscan=off max_io=100\nlimits user_buckets=1\n";
+        assert_eq!(import_text(native), Ok(native.to_owned()));
+    }
+
+    #[test]
     fn rejects_unsupported_non_default_settings() {
         let customized =
             MINIO_EXPORT.replace("sync_events=off", "sync_events=on") + "etcd endpoints=a";
         let reason = import_text(&customized).unwrap_err();
-        assert!(
-            reason.ends_with(": api sync_events, etcd endpoints"),
-            "{reason}"
-        );
+        assert!(reason.ends_with(": etcd endpoints"), "{reason}");
     }
 }

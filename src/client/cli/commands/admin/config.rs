@@ -101,12 +101,12 @@ impl ConfigCommand {
                 ..
             } if !settings.is_empty() => {
                 let line = subsystem.config_line(&quote_settings(&settings)?);
-                send(&client, Method::PUT, "set-config-kv", &line).await?;
+                send(session, &client, Method::PUT, "set-config-kv", &line).await?;
                 print_applied(session)
             }
             Self::Reset { subsystem, keys } if subsystem.name.is_some() => {
                 let line = subsystem.config_line(&keys);
-                send(&client, Method::DELETE, "del-config-kv", &line).await?;
+                send(session, &client, Method::DELETE, "del-config-kv", &line).await?;
                 let message = format!("'{line}' is successfully reset.");
                 session.output.print(json!({}), message)
             }
@@ -140,7 +140,7 @@ impl ConfigCommand {
             }
             Self::Import { .. } => {
                 let text = read_to_string(stdin()).map_err(Error::Input)?;
-                send(&client, Method::PUT, "config", &text).await?;
+                send(session, &client, Method::PUT, "config", &text).await?;
                 print_applied(session)
             }
         }
@@ -171,9 +171,16 @@ async fn get(session: &Session, client: &S3Client, subsystem: &str) -> Result<()
         .print(json!({ "config": config }), text.trim_end())
 }
 
-async fn send(client: &S3Client, method: Method, path: &str, text: &str) -> Result<(), Error> {
+async fn send(
+    session: &Session,
+    client: &S3Client,
+    method: Method,
+    path: &str,
+    text: &str,
+) -> Result<(), Error> {
     let send = AdminRequest::new(client, method, path).encrypted_text(text)?;
-    Ok(send.send().await?)
+    session.print_server_warning(&send.read_warning().await?);
+    Ok(())
 }
 
 fn print_applied(session: &Session) -> Result<(), Error> {
