@@ -104,8 +104,8 @@ impl Session {
         }
     }
 
-    /// Prints the warning of a response, unless it is empty.
-    pub(crate) fn print_server_warning(&self, warning: &str) {
+    /// Prints a warning, unless it is empty.
+    pub(crate) fn warn(&self, warning: &str) {
         if !warning.is_empty() {
             Output::print_warning(&self.program, warning);
         }

@@ -3,7 +3,7 @@
 use cluster_state::BucketSetting;
 use http::StatusCode;
 use maintenance::sync_leaseholders;
-use s3_types::{BucketTarget, S3Error};
+use s3_types::{BucketTarget, NotificationRule, S3Error};
 
 use crate::bucket::{configure, settings};
 use crate::error::map_store_error;
@@ -30,9 +30,10 @@ pub(crate) async fn put(
     handler
         .notifier
         .check_rules(op.bucket.as_str(), &rules, bucket.notification_rules())?;
+    let warning = rules.iter().rev().find_map(NotificationRule::warning);
     let command = settings::command(&op, BucketSetting::notification(rules));
     configure(handler, &op, &req, command).await?;
     let synced = sync_leaseholders(&handler.cluster_state, &handler.store).await;
     synced.map_err(|error| map_store_error(&error))?;
-    Ok(S3Response::empty(StatusCode::OK))
+    Ok(S3Response::empty(StatusCode::OK).with_warning(op.bucket.as_str(), warning))
 }

@@ -48,6 +48,14 @@ impl MbArgs {
                     fs::create_dir_all(&path).map_err(Error::file(&path))?;
                     String::new()
                 }
+                // Scripts for MinIO run `mb NAME` inside a drive, where the directory becomes a bucket.
+                Location::Local(directory) if !path.contains('/') => {
+                    fs::create_dir_all(&directory).map_err(Error::file(&directory))?;
+                    session.warn(&format!(
+                        "`{path}` has no alias, so it was created as a local directory."
+                    ));
+                    String::new()
+                }
                 _ => self.create(session, path).await?,
             };
             let record = json!({ "bucket": path, "region": region });

@@ -219,7 +219,7 @@ impl Configuration {
         })
     }
 
-    async fn save(&self, client: &S3Client, bucket: &str) -> Result<(), Error> {
+    async fn save(&self, session: &Session, client: &S3Client, bucket: &str) -> Result<(), Error> {
         let mut document = Document::new(ROOT);
         for rule in &self.rules {
             document.element(&format!("{}Configuration", rule.destination), |xml| {
@@ -233,7 +233,13 @@ impl Configuration {
         }
         let request = ApiRequest::new(Method::PUT, bucket, "").query("notification", "");
         let request = request.body(document.finish()).with_content_md5();
-        Ok(client.send(&request).await.map(drop)?)
+        session.warn(
+            client
+                .send(&request)
+                .await?
+                .header(s3_types::WARNING_HEADER),
+        );
+        Ok(())
     }
 
     /// Adds a rule. Returns `false` if it exists already.
@@ -297,7 +303,7 @@ impl EventCommand {
                 ..
             } => {
                 if config.add(&arn, filter.to_filter())? {
-                    config.save(&client, &remote.bucket).await?;
+                    config.save(session, &client, &remote.bucket).await?;
                 } else if !ignore_existing {
                     let message = "this rule exists already; use --ignore-existing to accept that";
                     return Err(Error::Usage(message.to_owned()));
@@ -317,7 +323,7 @@ impl EventCommand {
             }
             Self::Remove { arn, filter, .. } => {
                 config.remove(arn.as_deref(), &filter)?;
-                config.save(&client, &remote.bucket).await?;
+                config.save(session, &client, &remote.bucket).await?;
                 let arn = arn.unwrap_or_default();
                 let line = format!("Successfully removed {arn}");
                 session.output.print(json!({ "arn": arn }), line)

@@ -265,7 +265,7 @@ async fn save_rules(
             .body(document::rules_to_xml(rules)?)
             .with_content_md5(),
     };
-    session.print_server_warning(
+    session.warn(
         client
             .send(&request)
             .await?

@@ -179,7 +179,7 @@ async fn send(
     text: &str,
 ) -> Result<(), Error> {
     let send = AdminRequest::new(client, method, path).encrypted_text(text)?;
-    session.print_server_warning(&send.read_warning().await?);
+    session.warn(&send.read_warning().await?);
     Ok(())
 }
 

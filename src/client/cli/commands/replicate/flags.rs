@@ -298,6 +298,7 @@ impl UpdateArgs {
         let request = changed
             .iter()
             .fold(request, |request, name| request.query(name, "true"));
-        Ok(request.encrypted_json(&target)?.send().await?)
+        session.warn(&request.encrypted_json(&target)?.read_warning().await?);
+        Ok(())
     }
 }
