@@ -41,6 +41,7 @@ const PUBLIC_ACCESS_BLOCK: &str = "public-access-block.xml";
 const OWNERSHIP: &str = "ownership-controls.xml";
 const ACL: &str = "acl.xml";
 const NOTIFICATION: &str = "notification.xml";
+const REPLICATION: &str = "replication.xml";
 const REMOTE_TARGETS: &str = "bucket-targets.json";
 /// Every file that MinIO or Sarsen exports, with its key in the import report.
 const REPORT_KEYS: [(&str, &str); 15] = [
@@ -57,9 +58,11 @@ const REPORT_KEYS: [(&str, &str); 15] = [
     (PUBLIC_ACCESS_BLOCK, "publicAccessBlock"),
     (OWNERSHIP, "ownershipControls"),
     (ACL, "acl"),
-    ("replication.xml", "replication"),
+    (REPLICATION, "replication"),
     (REMOTE_TARGETS, "remoteTargets"),
 ];
+const REPLICATION_SKIPPED_MESSAGE: &str = "Importing replication rules is not supported, because \
+    archives lack the credentials of their targets. Add the rules with `replicate add`.";
 const LIFECYCLE_SKIPPED_MESSAGE: &str = "The rules were skipped, because they could delete objects \
     permanently without the archive's versioning and object lock. Correct those, and import again.";
 
@@ -114,11 +117,38 @@ fn config_files(bucket: &Bucket) -> Result<Vec<(&'static str, String)>, S3Error>
     let events = rules.map(|rules| (NOTIFICATION, s3_types::notification_configuration(rules)));
     let website = bucket.website.as_ref();
     let website = website.map(|website| (WEBSITE, s3_types::website_configuration(website)));
+    let replication = replication_document(bucket).map(|text| (REPLICATION, text));
     let all = [
-        events, versioning, lock, cors, block, ownership, acl, tags, policy, encryption, lifecycle,
-        quota, website,
+        replication,
+        events,
+        versioning,
+        lock,
+        cors,
+        block,
+        ownership,
+        acl,
+        tags,
+        policy,
+        encryption,
+        lifecycle,
+        quota,
+        website,
     ];
     Ok(all.into_iter().flatten().collect())
+}
+
+fn replication_document(bucket: &Bucket) -> Option<String> {
+    let rules = &bucket.replication.as_ref()?.rules;
+    (!rules.is_empty())
+        .then(|| s3_types::replication_configuration(rules.iter().map(|active| &active.rule)))
+}
+
+/// Succeeds only if the bucket already has the archive's replication rules.
+fn check_replication_unchanged(name: &str, file: &[u8], ctx: &AdminContext) -> Result<(), S3Error> {
+    match ctx.state.buckets.get(name).and_then(replication_document) {
+        Some(current) if current.as_bytes() == file => Ok(()),
+        _ => Err(unsupported::feature_error(REPLICATION_SKIPPED_MESSAGE)),
+    }
 }
 
 /// Imports bucket configuration, creates missing buckets, and reports the result of each setting.
@@ -371,6 +401,7 @@ async fn import_setting(
 ) -> Result<(), S3Error> {
     let unknown = || unsupported::feature_error(unsupported::BUCKET_SETTING_MESSAGE);
     let action = match setting {
+        REPLICATION => return check_replication_unchanged(name, file, ctx),
         POLICY => Action::PutBucketPolicy,
         ENCRYPTION => Action::PutEncryptionConfiguration,
         TAGS => Action::PutBucketTagging,
