@@ -72,7 +72,7 @@ export interface Scope {
   key?: string;
 }
 
-/** The scope of new buckets, and of the user's own password, access keys and share links. */
+/** The scope of new buckets, master keys, and the user's own password, access keys and links. */
 export const OWN_ACCOUNT: Scope = {};
 
 /** The actions that may succeed. Undefined while they load, and null if the request failed. */

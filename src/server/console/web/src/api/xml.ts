@@ -24,3 +24,31 @@ export function xmlRecord(
   );
   return `<${name}>${content.join("")}</${name}>`;
 }
+
+/** Writes an element as it was read. Configuration documents have no attributes. */
+export function serializeXml(element: Element): string {
+  const content = otherChildren(element, []) || escapeXml(element.textContent ?? "");
+  return `<${element.localName}>${content}</${element.localName}>`;
+}
+
+/** Writes the children that an editor does not know, so that saving does not erase them. */
+export function otherChildren(parent: Element | null | undefined, known: string[]): string {
+  const others = [...(parent?.children ?? [])].filter(
+    ({ localName }) => !known.includes(localName),
+  );
+  return others.map(serializeXml).join("");
+}
+
+/** The XML content of elements by name. */
+interface XmlTree {
+  [name: string]: string | XmlTree;
+}
+
+/** Writes the elements that have content, and at each level the other children of `source`. */
+export function mergeXml(tree: XmlTree, source?: Element | null): string {
+  const written = Object.entries(tree).map(([name, value]) => {
+    const content = typeof value === "string" ? value : mergeXml(value, children(source, name)[0]);
+    return content && `<${name}>${content}</${name}>`;
+  });
+  return written.join("") + otherChildren(source, Object.keys(tree));
+}

@@ -1,9 +1,7 @@
 /** Changes that need no form of their own. */
 import type { ComponentChildren } from "preact";
-import { useState } from "preact/hooks";
 import { Dialog, openDialog } from "./dialog";
 import { ErrorNotice } from "./feedback";
-import { TextField } from "./fields";
 import { FormDialog, type FormProps } from "./form";
 import { refreshQueries } from "./query";
 import { toast } from "./toast";
@@ -11,24 +9,14 @@ import { toast } from "./toast";
 interface Confirmation extends FormProps {
   title: string;
   message: ComponentChildren;
-  /** A name that the user must type first. Set it for irreversible bulk actions. */
-  typeToConfirm?: string;
 }
 
-function ConfirmDialog({ message, typeToConfirm = "", ...form }: Confirmation) {
-  const [typed, setTyped] = useState("");
-  return (
-    <FormDialog danger {...form} disabled={typed !== typeToConfirm}>
+export function confirmAction({ message, ...form }: Confirmation): void {
+  openDialog(
+    <FormDialog danger {...form}>
       <div>{message}</div>
-      {typeToConfirm && (
-        <TextField label={`Type ${typeToConfirm} to confirm`} value={typed} onChange={setTyped} />
-      )}
-    </FormDialog>
+    </FormDialog>,
   );
-}
-
-export function confirmAction(confirmation: Confirmation): void {
-  openDialog(<ConfirmDialog {...confirmation} />);
 }
 
 export function showError(error: unknown): void {

@@ -5,6 +5,7 @@ import { Button } from "./button";
 import { CopyButton } from "./clipboard";
 import { Dialog, useCloseDialog } from "./dialog";
 import { ErrorNotice } from "./feedback";
+import { TextField } from "./fields";
 import { refreshQueries } from "./query";
 import { toast } from "./toast";
 
@@ -19,6 +20,8 @@ export interface FormProps {
   disabled?: boolean;
   /** Shows the values to a user who may not change them. */
   readOnly?: boolean;
+  /** A word or name that the user must type first. Set it for irreversible actions. */
+  typeToConfirm?: string;
   onCancel?: () => void;
   children?: ComponentChildren;
 }
@@ -33,6 +36,8 @@ function revealError(element: HTMLElement | null): void {
 export function Form(props: FormProps) {
   const [busy, setBusy] = useState(false);
   const [error, setError] = useState<unknown>(undefined);
+  const [typed, setTyped] = useState("");
+  const isConfirmed = !props.typeToConfirm || typed === props.typeToConfirm;
   const submit = async (event: Event) => {
     event.preventDefault();
     if (busy) return;
@@ -57,6 +62,13 @@ export function Form(props: FormProps) {
   return (
     <form class="stack" onSubmit={submit}>
       {props.children}
+      {props.typeToConfirm && (
+        <TextField
+          label={`Type ${props.typeToConfirm} to confirm`}
+          value={typed}
+          onChange={setTyped}
+        />
+      )}
       {error !== undefined && (
         <div ref={revealError} class="form-error" tabIndex={-1}>
           <ErrorNotice error={error} />
@@ -73,7 +85,7 @@ export function Form(props: FormProps) {
           type="submit"
           variant={props.danger ? "danger" : "primary"}
           busy={busy}
-          disabled={props.disabled}
+          disabled={props.disabled || !isConfirmed}
         >
           {props.submitLabel}
         </Button>

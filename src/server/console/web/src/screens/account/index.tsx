@@ -1,6 +1,6 @@
 import { visible } from "../../format";
 import { href } from "../../router";
-import { session } from "../../session";
+import { may, OWN_ACCOUNT, session } from "../../session";
 import { Button, Card, Facts, Page, Time, openDialog } from "../../ui";
 import { UserKeys } from "../identity/keys";
 import { ChangePasswordDialog } from "./password";
@@ -18,7 +18,7 @@ export default function Account() {
   const actions = (
     <>
       <Button href={href("identity/explain")}>Explain my access</Button>
-      {["root", "builtin"].includes(provider) && (
+      {["root", "builtin"].includes(provider) && may("admin:CreateUser", OWN_ACCOUNT) && (
         <Button onClick={() => openDialog(<ChangePasswordDialog />)}>Change password</Button>
       )}
     </>

@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import { admin, adminFetch } from "../../api/client";
 import { ALIAS, command, visible } from "../../format";
+import { may } from "../../session";
 import { Async, Checkbox, Form, Status, Table, saveFile, useQuery } from "../../ui";
 import { option } from "../common/commands";
 import { Panel } from "../common/layout";
@@ -43,6 +44,7 @@ export function Diagnostics() {
       </Panel>
       <Panel
         title="CPU profile"
+        hidden={!may("admin:Profiling")}
         description="Records the CPU time of each thread on all nodes for 10 seconds."
       >
         <Form
@@ -53,6 +55,7 @@ export function Diagnostics() {
       </Panel>
       <Panel
         title="Locks"
+        hidden={!may("admin:TopLocksInfo")}
         description="The keys that have been locked by a write for the longest time."
       >
         <Locks />

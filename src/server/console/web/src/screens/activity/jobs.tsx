@@ -3,6 +3,7 @@ import { useState } from "preact/hooks";
 import { admin, adminText } from "../../api/client";
 import type { JobMetric, JobSummary } from "../../api/schema";
 import { ALIAS, command, formatCount, visible } from "../../format";
+import { may } from "../../session";
 import {
   Async,
   Button,
@@ -49,7 +50,12 @@ export function Jobs() {
   return (
     <>
       <Intro text="Batch jobs move encrypted objects to another master key or key version.">
-        <Button variant="primary" icon={Plus} onClick={() => openDialog(<StartDialog />)}>
+        <Button
+          variant="primary"
+          icon={Plus}
+          hidden={!may("admin:StartBatchJob")}
+          onClick={() => openDialog(<StartDialog />)}
+        >
           Start job
         </Button>
       </Intro>
@@ -105,10 +111,21 @@ function JobMenu({ job }: { job: Job }) {
       onSubmit: () => admin("DELETE", "cancel-job", { query: { id: job.id } }),
     });
   const items = [
-    { label: "Show details", onSelect: () => openDialog(<JobDialog job={job} />) },
+    {
+      label: "Show details",
+      hidden: !may("admin:DescribeBatchJob"),
+      onSelect: () => openDialog(<JobDialog job={job} />),
+    },
     ...(job.complete || job.failed
       ? []
-      : [{ label: "Cancel job", danger: true, onSelect: cancel }]),
+      : [
+          {
+            label: "Cancel job",
+            hidden: !may("admin:CancelBatchJob"),
+            danger: true,
+            onSelect: cancel,
+          },
+        ]),
   ];
   return <Menu label={`Actions for ${job.id}`} items={items} />;
 }

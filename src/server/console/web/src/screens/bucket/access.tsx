@@ -49,13 +49,16 @@ export function policyChange(bucket: string, shown: Policy, change: (policy: Pol
 }
 
 export function Access({ bucket }: { bucket: string }) {
+  const query = useQuery((signal) => loadPolicy(bucket, signal), [bucket]);
   return (
     <>
-      <Async query={useQuery((signal) => loadPolicy(bucket, signal), [bucket])}>
-        {(policy) => <PublicRules bucket={bucket} policy={policy} />}
-      </Async>
+      {may("s3:GetBucketPolicy", { bucket }) && (
+        <Async query={query}>{(policy) => <PublicRules bucket={bucket} policy={policy} />}</Async>
+      )}
       <Restrictions bucket={bucket} />
-      {may("admin:ListUsers") && <AccessList bucket={bucket} />}
+      {may("admin:ListUsers") && may("admin:GetUser") && may("admin:GetPolicy") && (
+        <AccessList bucket={bucket} />
+      )}
     </>
   );
 }
@@ -81,6 +84,7 @@ function PublicRules({ bucket, policy }: { bucket: string; policy: Policy }) {
         <h2>Public access</h2>
         <Button
           icon={Globe}
+          hidden={!may("s3:PutBucketPolicy", { bucket })}
           disabled={isBlocked}
           onClick={() => openDialog(<PublicPrefixDialog bucket={bucket} policy={policy} />)}
         >
@@ -118,6 +122,7 @@ function PublicRules({ bucket, policy }: { bucket: string; policy: Policy }) {
             cell: (rule) => (
               <IconButton
                 icon={Trash2}
+                hidden={!may("s3:PutBucketPolicy", { bucket })}
                 label={`Remove the rule for ${describeScope(rule)}`}
                 onClick={() => remove(rule)}
               />

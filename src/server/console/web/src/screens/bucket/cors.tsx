@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import { childText, children, escapeXml } from "../../api/xml";
 import { ALIAS, command } from "../../format";
+import { may } from "../../session";
 import { Async, Button, Checkbox, Form, TextField, useQuery } from "../../ui";
 import { withInput } from "../common/commands";
 import { toggle } from "../common/fields";
@@ -91,6 +92,7 @@ function RulesForm({ bucket, stored }: { bucket: string; stored: Rule[] }) {
     <Form
       submitLabel="Save CORS rules"
       success="CORS rules saved"
+      readOnly={!may("s3:PutBucketCORS", { bucket })}
       disabled={body === formatRules(stored)}
       command={
         body

@@ -21,7 +21,7 @@ import {
 import { option } from "../common/commands";
 import { toggle } from "../common/fields";
 import { Intro } from "../common/layout";
-import { fetchSetting, saveSetting } from "./api";
+import { ruleList, type StoredRule } from "./api";
 
 /** The groups of events, with their names in `event add --event`. */
 const GROUPS = [
@@ -30,7 +30,7 @@ const GROUPS = [
   { event: "s3:ObjectAccessed:*", flag: "get", label: "Reads" },
 ];
 
-interface Rule {
+interface Rule extends StoredRule {
   id: string;
   arn: string;
   events: string[];
@@ -71,17 +71,16 @@ function formatRule(rule: Rule): string {
   );
 }
 
-async function fetchRules(bucket: string, signal?: AbortSignal): Promise<Rule[]> {
-  const response = await fetchSetting(bucket, "notification", "s3:GetBucketNotification", signal);
-  return children(response?.xml, "QueueConfiguration").map(parseRule);
-}
-
-/** Changes the current rules, which may be newer than those on the screen. */
-async function changeRules(bucket: string, change: (rules: Rule[]) => Rule[]) {
-  const rules = change(await fetchRules(bucket)).map(formatRule);
-  const body = `<NotificationConfiguration>${rules.join("")}</NotificationConfiguration>`;
-  await saveSetting(bucket, "notification", "s3:PutBucketNotification", body);
-}
+const { fetchRules, changeRules } = ruleList<Rule>({
+  name: "notification",
+  readAction: "s3:GetBucketNotification",
+  writeAction: "s3:PutBucketNotification",
+  root: "NotificationConfiguration",
+  element: "QueueConfiguration",
+  keepsEmpty: true,
+  parse: parseRule,
+  format: formatRule,
+});
 
 /** Returns the command for a rule, unless it has events that `--event` cannot name. */
 function ruleCommand(verb: "add" | "rm", bucket: string, rule: Rule) {
@@ -113,7 +112,11 @@ export function Events({ bucket }: { bucket: string }) {
   return (
     <>
       <Intro text="Sends changes in this bucket to a webhook or message broker, at least once and in order for each key.">
-        <Button icon={Plus} onClick={() => openDialog(<RuleDialog bucket={bucket} />)}>
+        <Button
+          icon={Plus}
+          hidden={!may("s3:PutBucketNotification", { bucket })}
+          onClick={() => openDialog(<RuleDialog bucket={bucket} />)}
+        >
           Add rule
         </Button>
       </Intro>
@@ -140,6 +143,7 @@ export function Events({ bucket }: { bucket: string }) {
                 cell: (rule) => (
                   <IconButton
                     icon={Trash2}
+                    hidden={!may("s3:PutBucketNotification", { bucket })}
                     label={`Remove the rule for ${rule.arn}`}
                     onClick={() => remove(rule)}
                   />

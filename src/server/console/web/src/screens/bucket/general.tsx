@@ -54,11 +54,12 @@ export function General({ bucket }: { bucket: string }) {
     [bucket],
   );
   const tags = useQuery((signal) => getTags({ bucket }, signal), [bucket]);
-  const mayReadQuota = may("admin:GetBucketQuota");
+
   return (
     <>
       <Panel
         title="Versioning"
+        hidden={!may("s3:GetBucketVersioning", { bucket })}
         description="Keeps earlier versions of overwritten and deleted objects, so that you can restore them."
       >
         <Async query={versioning}>
@@ -73,7 +74,7 @@ export function General({ bucket }: { bucket: string }) {
         </Async>
       </Panel>
       <ObjectLockPanel bucket={bucket} />
-      {(mayReadQuota || quota.data) && (
+      {may("admin:GetBucketQuota", { bucket }) && (
         <Panel
           title="Quota"
           description="Rejects writes above a total size or number of objects. All versions, delete markers and incomplete uploads count."
@@ -83,6 +84,7 @@ export function General({ bucket }: { bucket: string }) {
       )}
       <Panel
         title="Default encryption"
+        hidden={!may("s3:GetEncryptionConfiguration", { bucket })}
         description="Applies to new objects whose upload does not request an encryption."
       >
         <Async query={encryption}>
@@ -91,10 +93,18 @@ export function General({ bucket }: { bucket: string }) {
           )}
         </Async>
       </Panel>
-      <Panel title="Tags" description="Labels of the bucket, such as its team or cost centre.">
+      <Panel
+        title="Tags"
+        hidden={!may("s3:GetBucketTagging", { bucket })}
+        description="Labels of the bucket, such as its team or cost centre."
+      >
         <Async query={tags}>{(stored) => <TagsForm bucket={bucket} stored={stored} />}</Async>
       </Panel>
-      <Panel title="Delete bucket" description="Permanently removes the bucket and its settings.">
+      <Panel
+        title="Delete bucket"
+        hidden={!may("s3:DeleteBucket", { bucket })}
+        description="Permanently removes the bucket and its settings."
+      >
         <div>
           <Button variant="danger" onClick={() => openDialog(<DeleteDialog bucket={bucket} />)}>
             Delete bucket
@@ -128,7 +138,9 @@ function Versioning({ bucket, status }: { bucket: string; status: string }) {
   return (
     <div class="intro">
       <Status tone={isEnabled ? "ok" : "neutral"}>{status || "Off"}</Status>
-      <Button onClick={change}>{verb} versioning</Button>
+      <Button hidden={!may("s3:PutBucketVersioning", { bucket })} onClick={change}>
+        {verb} versioning
+      </Button>
     </div>
   );
 }
@@ -144,7 +156,10 @@ function Exclusions({ bucket, xml }: { bucket: string; xml?: Element | null }) {
           ? `No versions are kept of: ${excluded.join(", ")}`
           : "Versions are kept of all keys."}
       </p>
-      <Button onClick={() => openDialog(<ExclusionsDialog {...{ bucket, prefixes, folders }} />)}>
+      <Button
+        hidden={!may("s3:PutBucketVersioning", { bucket })}
+        onClick={() => openDialog(<ExclusionsDialog {...{ bucket, prefixes, folders }} />)}
+      >
         Edit exclusions
       </Button>
     </div>
@@ -208,6 +223,7 @@ function QuotaForm({ bucket, size, objects = 0, used }: { bucket: string } & Buc
     <Form
       submitLabel="Save quota"
       success="Quota saved"
+      readOnly={!may("admin:SetBucketQuota", { bucket })}
       disabled={bytes === size && limit === objects}
       command={
         bytes || limit
@@ -269,6 +285,7 @@ function EncryptionForm({ bucket, xml }: { bucket: string; xml?: Element | null 
     <Form
       submitLabel="Save encryption"
       success="Encryption saved"
+      readOnly={!may("s3:PutEncryptionConfiguration", { bucket })}
       disabled={algorithm === stored.algorithm && key === stored.key}
       command={command("encrypt", ...words, `${ALIAS}/${bucket}`)}
       onSubmit={() => saveSetting(bucket, "encryption", "s3:PutEncryptionConfiguration", body)}
@@ -290,6 +307,7 @@ function TagsForm({ bucket, stored }: { bucket: string; stored: Pair[] }) {
     <Form
       submitLabel="Save tags"
       success="Tags saved"
+      readOnly={!may("s3:PutBucketTagging", { bucket })}
       disabled={encodeTags(tags) === encodeTags(stored)}
       command={
         tags.length
@@ -298,6 +316,7 @@ function TagsForm({ bucket, stored }: { bucket: string; stored: Pair[] }) {
       }
       onSubmit={() => putTags({ bucket }, tags)}
     >
+      {tags.length === 0 && <p class="muted">No tags</p>}
       <PairsEditor noun="tag" pairs={tags} onChange={setTags} />
     </Form>
   );

@@ -1,6 +1,7 @@
 import { FolderOpen, Plug } from "lucide-preact";
 import { visible } from "../../format";
 import { href, route } from "../../router";
+import { may } from "../../session";
 import { Button, Empty, openDialog } from "../../ui";
 import { TabbedPage } from "../common/tabbed-page";
 import { Access } from "./access";
@@ -39,7 +40,11 @@ export default function BucketSettings() {
       <Button icon={FolderOpen} href={href("objects", { bucket })}>
         Objects
       </Button>
-      <Button icon={Plug} onClick={() => openDialog(<ConnectDialog bucket={bucket} />)}>
+      <Button
+        icon={Plug}
+        hidden={!may("admin:CreateServiceAccount", { bucket })}
+        onClick={() => openDialog(<ConnectDialog bucket={bucket} />)}
+      >
         Connect
       </Button>
     </>

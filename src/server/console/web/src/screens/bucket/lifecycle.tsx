@@ -2,6 +2,7 @@ import { CalendarClock, Plus } from "lucide-preact";
 import { useState } from "preact/hooks";
 import type { DryRunReport } from "../../api/schema";
 import { ALIAS, command, formatBytes, formatCount, plural, visible } from "../../format";
+import { may } from "../../session";
 import {
   Async,
   Button,
@@ -27,6 +28,7 @@ import { useFields } from "../common/fields";
 import { EnabledStatus, Intro } from "../common/layout";
 import {
   EMPTY_FIELDS,
+  forecastDays,
   type Rule,
   changeRules,
   describeActions,
@@ -66,7 +68,12 @@ export function Lifecycle({ bucket }: { bucket: string }) {
   return (
     <>
       <Intro text="Rules delete objects, old versions and incomplete uploads in the background. Days end at midnight UTC.">
-        <Button variant="primary" icon={Plus} onClick={() => edit()}>
+        <Button
+          variant="primary"
+          icon={Plus}
+          hidden={!may("s3:PutLifecycleConfiguration", { bucket })}
+          onClick={() => edit()}
+        >
           Add rule
         </Button>
       </Intro>
@@ -91,13 +98,14 @@ export function Lifecycle({ bucket }: { bucket: string }) {
               },
               {
                 header: "",
-                cell: (rule) => (
-                  <RuleButtons
-                    id={rule.id}
-                    onEdit={() => edit(rule)}
-                    onRemove={() => remove(rule)}
-                  />
-                ),
+                cell: (rule) =>
+                  may("s3:PutLifecycleConfiguration", { bucket }) && (
+                    <RuleButtons
+                      id={rule.id}
+                      onEdit={() => edit(rule)}
+                      onRemove={() => remove(rule)}
+                    />
+                  ),
               },
             ]}
           />
@@ -116,7 +124,11 @@ function expirationKind({ days, date, markers }: Rule): string {
 /** Edits a rule, and then shows its dry run before it can be saved. */
 function RuleDialog({ bucket, stored }: { bucket: string; stored?: Rule }) {
   const close = useCloseDialog();
-  const { tags: storedTags, ...storedFields } = stored ?? { ...EMPTY_FIELDS, tags: [] };
+  const {
+    tags: storedTags,
+    source,
+    ...storedFields
+  }: Rule = stored ?? { ...EMPTY_FIELDS, tags: [] };
   const [fields, bind] = useFields(storedFields);
   const [tags, setTags] = useState(storedTags);
   const [expiration, setExpiration] = useState(stored ? expirationKind(stored) : "days");
@@ -124,6 +136,8 @@ function RuleDialog({ bucket, stored }: { bucket: string; stored?: Rule }) {
   const rule: Rule = {
     ...fields,
     tags,
+    source,
+    allVersions: expiration === "days" || expiration === "date" ? fields.allVersions : "",
     days: expiration === "days" ? fields.days : "",
     date: expiration === "date" ? fields.date : "",
     markers: expiration === "markers" ? "true" : "",
@@ -184,6 +198,13 @@ function RuleDialog({ bucket, stored }: { bucket: string; stored?: Rule }) {
               <TextField label="Date" type="date" required {...bind("date")} />
             )}
           </div>
+          {(expiration === "days" || rule.allVersions === "true") && (
+            <Checkbox
+              label="Permanently delete all versions of an expired object"
+              checked={fields.allVersions === "true"}
+              onChange={(isOn) => bind("allVersions").onChange(isOn ? "true" : "")}
+            />
+          )}
           <div class="field-columns">
             <TextField
               label="Delete noncurrent versions after (days)"
@@ -192,11 +213,18 @@ function RuleDialog({ bucket, stored }: { bucket: string; stored?: Rule }) {
             />
             <TextField label="Noncurrent versions to keep" {...count} {...bind("keep")} />
           </div>
-          <TextField
-            label="Abort incomplete uploads after (days)"
-            {...count}
-            {...bind("uploadDays")}
-          />
+          <div class="field-columns">
+            <TextField
+              label="Abort incomplete uploads after (days)"
+              {...count}
+              {...bind("uploadDays")}
+            />
+            <TextField
+              label="Delete all versions of deleted objects after (days)"
+              {...count}
+              {...bind("deletedDays")}
+            />
+          </div>
           <Checkbox
             label="Enabled"
             checked={fields.status === "Enabled"}
@@ -209,6 +237,7 @@ function RuleDialog({ bucket, stored }: { bucket: string; stored?: Rule }) {
 }
 
 function addCommand(bucket: string, rule: Rule): string | undefined {
+  if (rule.allVersions || rule.deletedDays) return undefined;
   // The CLI has no way to escape its separators.
   if (rule.tags.some(({ key, value }) => /[=&]/.test(key) || value.includes("&"))) return undefined;
   return command(
@@ -228,12 +257,37 @@ function addCommand(bucket: string, rule: Rule): string | undefined {
   );
 }
 
-/** Shows what a rule would change now. The result grows while the bucket is being scanned. */
-function Review({ bucket, rule }: { bucket: string; rule: Rule }) {
+/** Runs a dry run. The result grows while the bucket is being scanned. */
+function useDryRun(bucket: string, rule: Rule, daysAhead: number) {
   const [result, setResult] = useState<DryRunReport>({ scanned: 0, totals: {}, examples: [] });
-  const query = useQuery((signal) => dryRun(bucket, rule, signal, setResult), []);
-  const totals = Object.entries(result.totals);
-  const due = totals.reduce((sum, [, { count }]) => sum + count, 0);
+  const query = useQuery((signal) => dryRun(bucket, rule, daysAhead, signal, setResult), []);
+  const entries = Object.entries(result.totals);
+  const totals = entries.map(([action, { count, bytes }]) => (
+    <p key={action}>
+      {ACTION_LABELS[action]}: {formatCount(count)} ({formatBytes(bytes)})
+    </p>
+  ));
+  return { query, result, totals, due: entries.reduce((sum, [, { count }]) => sum + count, 0) };
+}
+
+/** Shows what a rule would do to today's versions once they are old enough. */
+function Forecast({ bucket, rule }: { bucket: string; rule: Rule }) {
+  const days = forecastDays(rule);
+  const { query, totals, due } = useDryRun(bucket, rule, days);
+  if (query.error)
+    return <ErrorNotice title="The forecast failed" error={query.error} retry={query.reload} />;
+  const title = `Within ${plural(days, "day")}: ${plural(due, "change")} ${query.loading ? "so far" : "in total"}`;
+  return (
+    <Notice tone={due > 0 ? "warning" : "info"} title={title}>
+      {totals}
+      <p class="small muted">This forecast counts only what is stored today.</p>
+    </Notice>
+  );
+}
+
+/** Shows what a rule would change now, and then its forecast. */
+function Review({ bucket, rule }: { bucket: string; rule: Rule }) {
+  const { query, result, totals, due } = useDryRun(bucket, rule, 0);
   const checked = `${plural(result.scanned, "version or upload", "versions and uploads")} checked`;
   return (
     <>
@@ -247,7 +301,7 @@ function Review({ bucket, rule }: { bucket: string; rule: Rule }) {
       {query.error !== undefined ? (
         <ErrorNotice title="The preview failed" error={query.error} retry={query.reload} />
       ) : (
-        <div role="status">
+        <div class="stack" role="status">
           <Notice
             tone={due > 0 ? "warning" : "info"}
             title={
@@ -258,13 +312,10 @@ function Review({ bucket, rule }: { bucket: string; rule: Rule }) {
                   : "Nothing is due now"
             }
           >
-            {totals.map(([action, { count, bytes }]) => (
-              <p key={action}>
-                {ACTION_LABELS[action]}: {formatCount(count)} ({formatBytes(bytes)})
-              </p>
-            ))}
-            <p class="small muted">{checked}. More become due as they age.</p>
+            {totals}
+            <p class="small muted">{checked}.</p>
           </Notice>
+          {query.data && forecastDays(rule) > 0 && <Forecast bucket={bucket} rule={rule} />}
         </div>
       )}
       {due > 0 && (

@@ -6,22 +6,32 @@ import {
   type RetentionRule,
 } from "../../api/lock";
 import { ALIAS, command, plural } from "../../format";
+import { may } from "../../session";
 import { Async, Button, FormDialog, Notice, openDialog, Status, useQuery } from "../../ui";
 import { Panel } from "../common/layout";
-import { MODE_NAMES, RetentionFields, retentionWords } from "../objects/retention-fields";
+import {
+  confirmationWord,
+  MODE_NAMES,
+  RetentionFields,
+  retentionWords,
+} from "../objects/retention-fields";
 
 export function ObjectLockPanel({ bucket }: { bucket: string }) {
   const query = useQuery((signal) => getDefaultRetention(bucket, signal), [bucket]);
   return (
     <Panel
       title="Object lock"
+      hidden={!may("s3:GetBucketObjectLockConfiguration", { bucket })}
       description="Protects versions from deletion, for a retention period or by a legal hold."
     >
       <Async query={query}>
         {(stored) => (
           <div class="intro">
             <Status tone={stored ? "ok" : "neutral"}>{describe(stored)}</Status>
-            <Button onClick={() => openDialog(<LockDialog bucket={bucket} stored={stored} />)}>
+            <Button
+              hidden={!may("s3:PutBucketObjectLockConfiguration", { bucket })}
+              onClick={() => openDialog(<LockDialog bucket={bucket} stored={stored} />)}
+            >
               {stored ? "Change default retention" : "Enable object lock"}
             </Button>
           </div>
@@ -48,6 +58,7 @@ function LockDialog({ bucket, stored }: { bucket: string; stored?: RetentionRule
       title={stored ? "Change default retention" : "Enable object lock"}
       submitLabel={stored ? "Save" : "Enable"}
       danger={!stored || rule.mode === "COMPLIANCE"}
+      typeToConfirm={confirmationWord(rule)}
       command={hasCommand ? command("retention", ...words) : undefined}
       onSubmit={() => putDefaultRetention(bucket, rule)}
     >

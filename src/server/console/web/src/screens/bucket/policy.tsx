@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import { ALIAS, command } from "../../format";
-import { Async, useQuery } from "../../ui";
+import { may } from "../../session";
+import { Async, CodeBlock, Empty, useQuery } from "../../ui";
 import { withInput } from "../common/commands";
 import { Intro } from "../common/layout";
 import { createPolicy, formatPolicy, reformatPolicy } from "../policy/document";
@@ -30,20 +31,28 @@ export function BucketPolicy({ bucket }: { bucket: string }) {
     <>
       <Intro text="Applies in addition to the policies of users. Remove all statements to delete it." />
       <Async query={query}>
-        {(stored) => (
-          <>
-            <PolicyEditor bucket={bucket} value={draft} onChange={setEdited} />
-            <DraftActions
-              bucket={bucket}
-              draft={draft}
-              drafts={{ draftBucketPolicy: draft }}
-              disabled={draft === stored}
-              command={setPolicyCommand(bucket, draft)}
-              load={() => fetchBucketPolicy(bucket)}
-              save={save}
-            />
-          </>
-        )}
+        {(stored) =>
+          !may("s3:PutBucketPolicy", { bucket }) ? (
+            stored ? (
+              <CodeBlock text={stored} />
+            ) : (
+              <Empty title="No bucket policy" />
+            )
+          ) : (
+            <>
+              <PolicyEditor bucket={bucket} value={draft} onChange={setEdited} />
+              <DraftActions
+                bucket={bucket}
+                draft={draft}
+                drafts={{ draftBucketPolicy: draft }}
+                disabled={draft === stored}
+                command={setPolicyCommand(bucket, draft)}
+                load={() => fetchBucketPolicy(bucket)}
+                save={save}
+              />
+            </>
+          )
+        }
       </Async>
     </>
   );

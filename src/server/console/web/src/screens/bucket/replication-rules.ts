@@ -1,6 +1,7 @@
 /** Replication rules, remote targets and their status. */
 import { admin, s3 } from "../../api/client";
-import { childText, children, escapeXml, xmlRecord } from "../../api/xml";
+import { ignoreStatus } from "../../api/error";
+import { childText, children, escapeXml, mergeXml, otherChildren, xmlRecord } from "../../api/xml";
 import type { Pair } from "../../api/objects";
 import type {
   BucketTarget,
@@ -9,7 +10,7 @@ import type {
   ResyncTarget,
   TargetStats,
 } from "../../api/schema";
-import { fetchSetting, saveSetting } from "./api";
+import { filterOf, ruleList, type StoredRule } from "./api";
 
 /** The optional kinds of change, by their names in `--replicate`. */
 export const KINDS = {
@@ -20,14 +21,13 @@ export const KINDS = {
 };
 export type Kind = keyof typeof KINDS;
 
-export interface Rule {
+export interface Rule extends StoredRule {
   id: string;
   enabled: boolean;
   priority: string;
   prefix: string;
   tags: Pair[];
   arn: string;
-  storageClass: string;
   kinds: Kind[];
 }
 
@@ -36,7 +36,7 @@ const RESYNC = "s3:ResetBucketReplicationState";
 
 function parseRule(rule: Element): Rule {
   const child = (parent: Element | undefined, name: string) => children(parent, name)[0];
-  const filter = child(child(rule, "Filter"), "And") ?? child(rule, "Filter");
+  const filter = filterOf(rule);
   const options: Record<Kind, Element | undefined> = {
     "existing-objects": child(rule, "ExistingObjectReplication"),
     "delete-marker": child(rule, "DeleteMarkerReplication"),
@@ -54,44 +54,39 @@ function parseRule(rule: Element): Rule {
       value: childText(tag, "Value"),
     })),
     arn: childText(child(rule, "Destination"), "Bucket"),
-    storageClass: childText(child(rule, "Destination"), "StorageClass"),
     kinds: (Object.keys(KINDS) as Kind[]).filter((kind) => isOn(options[kind])),
   };
 }
 
 function formatRule(rule: Rule): string {
   const status = (isOn: boolean) => (isOn ? "Enabled" : "Disabled");
-  const option = (name: string, kind: Kind) =>
-    xmlRecord(name, { Status: status(rule.kinds.includes(kind)) });
-  const tags = rule.tags
-    .map((tag) => xmlRecord("Tag", { Key: tag.key, Value: tag.value }))
-    .join("");
-  return (
-    `<Rule><ID>${escapeXml(rule.id)}</ID><Status>${status(rule.enabled)}</Status>` +
-    `<Priority>${escapeXml(rule.priority)}</Priority>` +
-    `<Filter><And><Prefix>${escapeXml(rule.prefix)}</Prefix>${tags}</And></Filter>` +
-    xmlRecord("Destination", { Bucket: rule.arn, StorageClass: rule.storageClass }) +
-    option("ExistingObjectReplication", "existing-objects") +
-    option("DeleteMarkerReplication", "delete-marker") +
-    option("DeleteReplication", "delete") +
-    `<SourceSelectionCriteria>${option("ReplicaModifications", "metadata-sync")}` +
-    "</SourceSelectionCriteria></Rule>"
-  );
+  const option = (kind: Kind) => ({ Status: status(rule.kinds.includes(kind)) });
+  const tags = rule.tags.map((tag) => xmlRecord("Tag", { Key: tag.key, Value: tag.value }));
+  const others = otherChildren(filterOf(rule.source), ["Prefix", "Tag"]);
+  const content = {
+    ID: escapeXml(rule.id),
+    Status: status(rule.enabled),
+    Priority: escapeXml(rule.priority),
+    Filter: `<And><Prefix>${escapeXml(rule.prefix)}</Prefix>${tags.join("")}${others}</And>`,
+    Destination: { Bucket: escapeXml(rule.arn) },
+    ExistingObjectReplication: option("existing-objects"),
+    DeleteMarkerReplication: option("delete-marker"),
+    DeleteReplication: option("delete"),
+    SourceSelectionCriteria: { ReplicaModifications: option("metadata-sync") },
+  };
+  return `<Rule>${mergeXml(content, rule.source)}</Rule>`;
 }
 
-export async function fetchRules(bucket: string, signal?: AbortSignal): Promise<Rule[]> {
-  const response = await fetchSetting(bucket, "replication", READ, signal);
-  return children(response?.xml, "Rule").map(parseRule);
-}
-
-/** Changes the current rules. Removing the last one also removes all remote targets. */
-export async function changeRules(bucket: string, change: (rules: Rule[]) => Rule[]) {
-  const rules = change(await fetchRules(bucket));
-  const content = rules.map(formatRule).join("");
-  const body = content && `<ReplicationConfiguration>${content}</ReplicationConfiguration>`;
-  await saveSetting(bucket, "replication", "s3:PutReplicationConfiguration", body);
-  return rules;
-}
+/** Removing the last rule also removes all remote targets. */
+export const { fetchRules, changeRules } = ruleList<Rule>({
+  name: "replication",
+  readAction: READ,
+  writeAction: "s3:PutReplicationConfiguration",
+  root: "ReplicationConfiguration",
+  element: "Rule",
+  parse: parseRule,
+  format: formatRule,
+});
 
 /** Removes a remote target, unless one of `rules` uses it. */
 export async function removeUnusedTarget(bucket: string, arn: string, rules: Rule[]) {
@@ -99,21 +94,31 @@ export async function removeUnusedTarget(bucket: string, arn: string, rules: Rul
     await admin("DELETE", "remove-remote-target", { query: { bucket, arn } });
 }
 
+export type Connection = Record<"url" | "accessKey" | "secretKey", string>;
+
+function connectionJson({ url, accessKey, secretKey }: Connection) {
+  const { protocol, host } = new URL(url);
+  return { endpoint: host, secure: protocol === "https:", credentials: { accessKey, secretKey } };
+}
+
 /** Creates a remote target, and returns its ARN. */
-export function addTarget(
-  bucket: string,
-  remote: { url: string; bucket: string; accessKey: string; secretKey: string; limit: number },
-) {
-  const { protocol, host } = new URL(remote.url);
+export function addTarget(bucket: string, remote: Connection & { bucket: string; limit: number }) {
   const json = {
+    ...connectionJson(remote),
     type: "replication",
-    endpoint: host,
-    secure: protocol === "https:",
     targetbucket: remote.bucket,
-    credentials: { accessKey: remote.accessKey, secretKey: remote.secretKey },
     bandwidthlimit: remote.limit,
   };
   return admin("PUT", "set-remote-target", { query: { bucket }, json });
+}
+
+/** Changes the address and keys of a target, which keeps its ARN and its queue. */
+export function setConnection(bucket: string, target: BucketTarget, connection: Connection) {
+  const query = { bucket, update: "true", creds: "true" };
+  return admin("PUT", "set-remote-target", {
+    query,
+    json: { ...target, ...connectionJson(connection) },
+  });
 }
 
 export function setBandwidth(bucket: string, target: BucketTarget, bandwidthlimit: number) {
@@ -127,17 +132,17 @@ export function startResync(bucket: string, arn: string) {
 
 /** Returns the rules and targets of a bucket, with the counters and latest scan of each target. */
 export async function fetchOverview(bucket: string, signal: AbortSignal) {
-  const [rules, targets] = await Promise.all([
+  const [rules, targets = []] = await Promise.all([
     fetchRules(bucket, signal),
-    admin("GET", "list-remote-targets", { query: { bucket }, signal }),
+    admin("GET", "list-remote-targets", { query: { bucket }, signal }).catch(ignoreStatus(403)),
   ]);
   const fetchJson = async (query: Record<string, string>, action: string) =>
     rules.length ? JSON.parse((await s3("GET", { bucket, query, action, signal })).text) : {};
   const [metrics, resyncs]: [Partial<ReplicationMetrics>, Partial<ResyncInfo>] = await Promise.all([
     fetchJson({ "replication-metrics": "2" }, READ),
-    fetchJson({ "replication-reset-status": "" }, RESYNC),
+    fetchJson({ "replication-reset-status": "" }, RESYNC).catch(ignoreStatus(403)),
   ]);
   const stats: Record<string, TargetStats | undefined> = metrics.currStats?.Stats ?? {};
-  const scans: ResyncTarget[] = resyncs.target ?? [];
+  const scans: ResyncTarget[] = resyncs?.target ?? [];
   return { rules, targets, stats, scans };
 }

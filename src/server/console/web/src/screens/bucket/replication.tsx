@@ -1,4 +1,4 @@
-import { Copy, Plus, RefreshCw } from "lucide-preact";
+import { Copy, Pencil, Plus, RefreshCw } from "lucide-preact";
 import { useState } from "preact/hooks";
 import type { BucketTarget, ResyncTarget, TargetStats } from "../../api/schema";
 import {
@@ -10,6 +10,7 @@ import {
   plural,
   visible,
 } from "../../format";
+import { may } from "../../session";
 import {
   Async,
   Button,
@@ -31,6 +32,7 @@ import { option } from "../common/commands";
 import { toggle, useFields } from "../common/fields";
 import { EnabledStatus, Intro } from "../common/layout";
 import {
+  type Connection,
   KINDS,
   type Kind,
   type Rule,
@@ -40,6 +42,7 @@ import {
   fetchRules,
   removeUnusedTarget,
   setBandwidth,
+  setConnection,
   startResync,
 } from "./replication-rules";
 import { RuleButtons } from "./rule-buttons";
@@ -58,7 +61,15 @@ export function Replication({ bucket }: { bucket: string }) {
   return (
     <>
       <Intro text="Copies changes to a bucket on Sarsen, MinIO or another S3 server, in the background. Both buckets need versioning.">
-        <Button variant="primary" icon={Plus} onClick={add}>
+        <Button
+          variant="primary"
+          icon={Plus}
+          hidden={
+            !may("s3:PutReplicationConfiguration", { bucket }) ||
+            !may("admin:SetBucketTarget", { bucket })
+          }
+          onClick={add}
+        >
           Add rule
         </Button>
       </Intro>
@@ -103,7 +114,8 @@ function RuleTable({
       command: command("replicate", "rm", "--id", id, `${ALIAS}/${bucket}`),
       onSubmit: async () => {
         const kept = await changeRules(bucket, (all) => all.filter((rule) => rule.id !== id));
-        if (kept.length) await removeUnusedTarget(bucket, arn, kept);
+        if (kept.length && may("admin:SetBucketTarget", { bucket }))
+          await removeUnusedTarget(bucket, arn, kept);
       },
     });
   const describeFilter = ({ prefix, tags }: Rule) =>
@@ -123,12 +135,17 @@ function RuleTable({
         { header: "Status", cell: (rule) => <EnabledStatus enabled={rule.enabled} /> },
         { header: "Priority", cell: (rule) => rule.priority, optional: true },
         { header: "Applies to", cell: describeFilter, optional: true },
-        { header: "Target", cell: (rule) => describeTarget(targetOf(rule)), optional: true },
+        {
+          header: "Target",
+          cell: (rule) => describeTarget(targetOf(rule)) || rule.arn,
+          optional: true,
+        },
         {
           header: "",
-          cell: (rule) => (
-            <RuleButtons id={rule.id} onEdit={() => edit(rule)} onRemove={() => remove(rule)} />
-          ),
+          cell: (rule) =>
+            may("s3:PutReplicationConfiguration", { bucket }) && (
+              <RuleButtons id={rule.id} onEdit={() => edit(rule)} onRemove={() => remove(rule)} />
+            ),
         },
       ]}
     />
@@ -166,11 +183,20 @@ function TargetCard(props: {
         target.plainS3 && "Plain S3: replicas get new version IDs, and versions are never deleted."
       }
       actions={
-        scan && (
-          <Button icon={RefreshCw} onClick={resync}>
-            Resync
+        <>
+          <Button
+            icon={Pencil}
+            hidden={!may("admin:SetBucketTarget", { bucket })}
+            onClick={() => openDialog(<TargetDialog bucket={bucket} target={target} />)}
+          >
+            Edit target
           </Button>
-        )
+          {scan && (
+            <Button icon={RefreshCw} onClick={resync}>
+              Resync
+            </Button>
+          )}
+        </>
       }
     >
       {(target.failedVersions > 0 || target.missedDeletions) && (
@@ -219,6 +245,49 @@ function TargetCard(props: {
   );
 }
 
+function ConnectionFields({ bind }: { bind: ReturnType<typeof useFields<keyof Connection>>[1] }) {
+  return (
+    <>
+      <TextField
+        label="Server URL"
+        type="url"
+        placeholder="https://s3.example.org"
+        required
+        {...bind("url")}
+      />
+      <div class="field-columns">
+        <TextField label="Access key" required {...bind("accessKey")} />
+        <TextField
+          label="Secret key"
+          type="password"
+          required
+          autoComplete="new-password"
+          {...bind("secretKey")}
+        />
+      </div>
+    </>
+  );
+}
+
+function TargetDialog({ bucket, target }: { bucket: string; target: BucketTarget }) {
+  const [connection, bind] = useFields({
+    url: `${target.secure ? "https" : "http"}://${target.endpoint}`,
+    accessKey: target.credentials.accessKey,
+    secretKey: "",
+  });
+  return (
+    <FormDialog
+      title="Edit target"
+      submitLabel="Save target"
+      success="Target saved"
+      onSubmit={() => setConnection(bucket, target, connection)}
+    >
+      <p class="muted">Rules and queued changes are kept. A new address starts a resync.</p>
+      <ConnectionFields bind={bind} />
+    </FormDialog>
+  );
+}
+
 /** Adds a rule together with its remote target, or edits a rule and its bandwidth limit. */
 function RuleDialog(props: {
   bucket: string;
@@ -245,7 +314,7 @@ function RuleDialog(props: {
   const isAvailable = (kind: Kind) => kind !== "delete-marker" || tags.length === 0;
   const kinds = selected.filter(isAvailable);
   const { id, priority, prefix } = fields;
-  const rule = { arn: "", storageClass: "", ...stored, id, priority, prefix, tags, kinds, enabled };
+  const rule = { arn: "", ...stored, id, priority, prefix, tags, kinds, enabled };
   const limit = Math.round(+fields.limit * MIB);
   const save = async () => {
     if (stored) {
@@ -291,30 +360,13 @@ function RuleDialog(props: {
       <h3>Target</h3>
       {!stored && (
         <>
-          <div class="field-columns">
-            <TextField
-              label="Server URL"
-              type="url"
-              placeholder="https://s3.example.org"
-              required
-              {...bind("url")}
-            />
-            <TextField label="Target bucket" required {...bind("remoteBucket")} />
-          </div>
-          <div class="field-columns">
-            <TextField label="Access key" required autoComplete="off" {...bind("accessKey")} />
-            <TextField
-              label="Secret key"
-              type="password"
-              required
-              autoComplete="new-password"
-              {...bind("secretKey")}
-            />
-          </div>
+          <ConnectionFields bind={bind} />
+          <TextField label="Target bucket" required {...bind("remoteBucket")} />
         </>
       )}
       <TextField
         label="Bandwidth limit (MiB/s)"
+        disabled={!may("admin:SetBucketTarget", { bucket })}
         type="number"
         min={0}
         step="any"

@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { childText, children } from "../../api/xml";
+import { may } from "../../session";
 import { Async, Checkbox, Form, Notice, Select, useQuery } from "../../ui";
 import { toggle } from "../common/fields";
 import { Panel } from "../common/layout";
@@ -32,6 +33,7 @@ export function Restrictions({ bucket }: { bucket: string }) {
     <>
       <Panel
         title="Public access block"
+        hidden={!may("s3:GetBucketPublicAccessBlock", { bucket })}
         description="Guards against making the bucket public by mistake."
       >
         <Async query={block}>
@@ -48,6 +50,7 @@ export function Restrictions({ bucket }: { bucket: string }) {
       </Panel>
       <Panel
         title="ACLs"
+        hidden={!may("s3:GetBucketOwnershipControls", { bucket })}
         description="ACLs never grant access. They are accepted unless the bucket owner is enforced."
       >
         <Async query={ownership}>
@@ -73,6 +76,7 @@ function BlockForm({ bucket, stored }: { bucket: string; stored: string[] }) {
     <Form
       submitLabel="Save public access block"
       success="Public access block saved"
+      readOnly={!may("s3:PutBucketPublicAccessBlock", { bucket })}
       disabled={enabled.length === stored.length && enabled.every((name) => stored.includes(name))}
       onSubmit={() =>
         saveSetting(bucket, "publicAccessBlock", "s3:PutBucketPublicAccessBlock", body)
@@ -104,6 +108,7 @@ function OwnershipForm({ bucket, stored }: { bucket: string; stored: string }) {
     <Form
       submitLabel="Save ownership"
       success="Ownership saved"
+      readOnly={!may("s3:PutBucketOwnershipControls", { bucket })}
       disabled={ownership === stored}
       onSubmit={() =>
         saveSetting(bucket, "ownershipControls", "s3:PutBucketOwnershipControls", body)

@@ -3,6 +3,7 @@ import { useState } from "preact/hooks";
 import { expectDocument, s3 } from "../../api/client";
 import { childText, children } from "../../api/xml";
 import { visible } from "../../format";
+import { may } from "../../session";
 import { Async, Button, Empty, IconButton, Table, Time, confirmAction, useQuery } from "../../ui";
 import { Intro } from "../common/layout";
 
@@ -70,6 +71,7 @@ export function Uploads({ bucket }: { bucket: string }) {
                 cell: (upload) => (
                   <IconButton
                     icon={Trash2}
+                    hidden={!may("s3:AbortMultipartUpload", { bucket })}
                     label={`Abort ${visible(upload.key)}`}
                     onClick={() => abort(upload)}
                   />

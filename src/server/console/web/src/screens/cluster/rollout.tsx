@@ -4,6 +4,7 @@ import { Pause, Play } from "lucide-preact";
 import { admin } from "../../api/client";
 import type { NodeUpdateStatus, RolloutStatus, UpdateStatus } from "../../api/schema";
 import { ALIAS, command, formatDate, formatSentence, plural } from "../../format";
+import { may } from "../../session";
 import {
   Button,
   Card,
@@ -119,7 +120,7 @@ export function RolloutCard({
     <Card
       title={capitalize(kind) + (version ? ` to ${version}` : "") + (dryRun ? " (dry run)" : "")}
       description={`Started ${formatDate(rollout.startedAt)}`}
-      actions={actions}
+      actions={may("admin:ServerUpdate") && actions}
     >
       <div class="stack" role="status" aria-label="Rollout">
         <div class="spread">

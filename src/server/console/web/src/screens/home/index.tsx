@@ -4,8 +4,9 @@ import { admin } from "../../api/client";
 import { ignoreStatus } from "../../api/error";
 import type { AccountBucket, BucketAccess, LocationAccess } from "../../api/schema";
 import { formatBytes, formatCount, plural, visible } from "../../format";
+import { allowedTabs } from "../../navigation";
 import { href } from "../../router";
-import { may, session } from "../../session";
+import { may, OWN_ACCOUNT, session } from "../../session";
 import {
   Async,
   Badge,
@@ -104,7 +105,9 @@ const COLUMNS: Column<BucketRow>[] = [
   {
     header: "",
     cell: (row) =>
-      row.details && (
+      // The permissions on each bucket are not known here.
+      row.details &&
+      (row.access.write || allowedTabs("bucket").length > 0) && (
         <IconButton
           icon={Settings}
           label={`Settings of ${row.name}`}
@@ -122,7 +125,7 @@ export function Home() {
   );
   const empty = (
     <Empty icon={Database} title="No buckets">
-      {may("s3:ListAllMyBuckets")
+      {may("s3:CreateBucket", OWN_ACCOUNT)
         ? "Create a bucket to start storing objects."
         : "Your policies give access to no existing bucket. Ask an administrator for access."}
     </Empty>
@@ -131,7 +134,12 @@ export function Home() {
     <Page
       title="Buckets"
       actions={
-        <Button variant="primary" icon={Plus} onClick={() => openDialog(<CreateBucketDialog />)}>
+        <Button
+          variant="primary"
+          icon={Plus}
+          hidden={!may("s3:CreateBucket", OWN_ACCOUNT)}
+          onClick={() => openDialog(<CreateBucketDialog />)}
+        >
           Create bucket
         </Button>
       }

@@ -3,13 +3,25 @@
 import { useState } from "preact/hooks";
 import { ALIAS, command, visible } from "../../format";
 import { href } from "../../router";
+import { may, mayAny } from "../../session";
 import { Async, Button, Card, FormDialog, openDialog, useQuery } from "../../ui";
 import { Checklist } from "../common/fields";
 import { changePolicies, listPolicyNames } from "./api";
 
 type Kind = "users" | "groups" | "policies";
 
+const VIEW_ACTIONS = {
+  users: "admin:GetUser",
+  groups: "admin:GetGroup",
+  policies: "admin:GetPolicy",
+};
+
+export const mayAttachPolicies = () =>
+  may("admin:AttachUserOrGroupPolicy") && may("admin:ListUserPolicies");
+export const mayChangeMembers = () => mayAny(["admin:AddUserToGroup", "admin:RemoveUserFromGroup"]);
+
 export function NameLink({ kind, name }: { kind: Kind; name: string }) {
+  if (!may(VIEW_ACTIONS[kind])) return <span>{visible(name)}</span>;
   return <a href={href(`identity/${kind}`, { name })}>{visible(name)}</a>;
 }
 
@@ -128,6 +140,7 @@ export function PoliciesCard({
       kind="policies"
       names={policies}
       load={listPolicyNames}
+      readOnly={!mayAttachPolicies()}
       save={(change) => changePolicies(kind, name, change)}
       commands={({ added, removed }) => [
         ...policyCommands("attach", kind, name, added),

@@ -4,6 +4,7 @@ import { admin } from "../../api/client";
 import type { GroupInfo } from "../../api/schema";
 import { ALIAS, command, visible } from "../../format";
 import { href, navigate, route } from "../../router";
+import { may } from "../../session";
 import {
   Async,
   Button,
@@ -29,6 +30,8 @@ import {
 } from "./api";
 import {
   AssignmentCard,
+  mayAttachPolicies,
+  mayChangeMembers,
   NameLink,
   NameLinks,
   NamePicker,
@@ -54,7 +57,12 @@ function GroupList() {
   return (
     <>
       <Intro text="Members have the policies of their groups in addition to their own.">
-        <Button variant="primary" icon={Plus} onClick={() => openDialog(<CreateGroupDialog />)}>
+        <Button
+          variant="primary"
+          icon={Plus}
+          hidden={!may("admin:AddUserToGroup")}
+          onClick={() => openDialog(<CreateGroupDialog />)}
+        >
           Create group
         </Button>
       </Intro>
@@ -96,10 +104,15 @@ function GroupDetails({ name }: { name: string }) {
         <>
           <DetailHeading title={name} back={href("identity/groups")}>
             <EnabledStatus enabled={group.status === "enabled"} />
-            <Button onClick={() => confirmStatusChange(group)}>
+            <Button
+              hidden={!may(group.status === "enabled" ? "admin:DisableGroup" : "admin:EnableGroup")}
+              onClick={() => confirmStatusChange(group)}
+            >
               {group.status === "enabled" ? "Disable" : "Enable"}
             </Button>
-            <Button onClick={() => confirmDelete(group)}>Delete</Button>
+            <Button hidden={!may("admin:RemoveUserFromGroup")} onClick={() => confirmDelete(group)}>
+              Delete
+            </Button>
           </DetailHeading>
           <PoliciesCard kind="group" name={name} policies={splitNames(group.policy)} />
           <AssignmentCard
@@ -107,7 +120,7 @@ function GroupDetails({ name }: { name: string }) {
             kind="users"
             names={group.members}
             load={listBuiltinUsers}
-            readOnly={realmOf(name) !== "builtin"}
+            readOnly={realmOf(name) !== "builtin" || !mayChangeMembers() || !may("admin:ListUsers")}
             save={async ({ added, removed }) => {
               if (added.length) await addMembers(name, added);
               if (removed.length) await removeMembers(name, removed);
@@ -155,7 +168,7 @@ function confirmDelete({ name, members }: GroupInfo) {
   });
 }
 
-function CreateGroupDialog() {
+export function CreateGroupDialog() {
   const [name, setName] = useState("");
   const [members, setMembers] = useState<string[]>([]);
   const [selectedPolicies, selectPolicies] = useState<string[]>([]);
@@ -184,13 +197,17 @@ function CreateGroupDialog() {
         value={name}
         onChange={setName}
       />
-      <NamePicker label="Members" load={listBuiltinUsers} value={members} onChange={setMembers} />
-      <NamePicker
-        label="Policies"
-        load={listPolicyNames}
-        value={selectedPolicies}
-        onChange={selectPolicies}
-      />
+      {may("admin:ListUsers") && (
+        <NamePicker label="Members" load={listBuiltinUsers} value={members} onChange={setMembers} />
+      )}
+      {mayAttachPolicies() && (
+        <NamePicker
+          label="Policies"
+          load={listPolicyNames}
+          value={selectedPolicies}
+          onChange={selectPolicies}
+        />
+      )}
     </FormDialog>
   );
 }

@@ -2,6 +2,7 @@ import { KeyRound, Plus } from "lucide-preact";
 import { admin } from "../../api/client";
 import type { AccessKeyInfo } from "../../api/schema";
 import { ALIAS, command, visible } from "../../format";
+import { may, OWN_ACCOUNT, session } from "../../session";
 import {
   Async,
   Button,
@@ -19,6 +20,11 @@ import { EnabledStatus, Intro } from "../common/layout";
 import { listAllKeys, listKeys } from "./api";
 import { KeyDialog } from "./key-dialog";
 
+/** Users manage their own keys unless a policy denies it. */
+function scopeOf(owner?: string) {
+  return !owner || owner === session.value?.user ? OWN_ACCOUNT : undefined;
+}
+
 export function AllKeys() {
   return (
     <>
@@ -26,6 +32,7 @@ export function AllKeys() {
         <Button
           variant="primary"
           icon={Plus}
+          hidden={!may("admin:CreateServiceAccount")}
           onClick={() => openDialog(<KeyDialog canSelectOwner />)}
         >
           Create access key
@@ -40,6 +47,7 @@ export function AllKeys() {
 
 /** The access keys of one user, by default the signed-in one. */
 export function UserKeys({ user }: { user?: string }) {
+  if (!may("admin:ListServiceAccounts", scopeOf(user))) return null;
   return (
     <>
       <div class="intro">
@@ -47,6 +55,7 @@ export function UserKeys({ user }: { user?: string }) {
         <Button
           variant="primary"
           icon={Plus}
+          hidden={!may("admin:CreateServiceAccount", scopeOf(user))}
           onClick={() => openDialog(<KeyDialog owner={user} />)}
         >
           Create access key
@@ -112,6 +121,8 @@ function KeyTable({ keys, showOwner }: { keys: AccessKeyInfo[]; showOwner?: bool
 
 function KeyMenu({ entry }: { entry: AccessKeyInfo }) {
   const query = { accessKey: entry.accessKey };
+  const scope = scopeOf(entry.parentUser);
+  const hidden = !may("admin:UpdateServiceAccount", scope);
   const isEnabled = entry.accountStatus === "on";
   const newStatus = isEnabled ? "disabled" : "enabled";
   const changeStatus = () =>
@@ -132,9 +143,14 @@ function KeyMenu({ entry }: { entry: AccessKeyInfo }) {
     <Menu
       label={`Actions for ${visible(entry.accessKey)}`}
       items={[
-        { label: "Edit", onSelect: () => openDialog(<KeyDialog existing={entry} />) },
-        { label: isEnabled ? "Disable" : "Enable", onSelect: changeStatus },
-        { label: "Delete", danger: true, onSelect: remove },
+        { label: "Edit", hidden, onSelect: () => openDialog(<KeyDialog existing={entry} />) },
+        { label: isEnabled ? "Disable" : "Enable", hidden, onSelect: changeStatus },
+        {
+          label: "Delete",
+          hidden: !may("admin:RemoveServiceAccount", scope),
+          danger: true,
+          onSelect: remove,
+        },
       ]}
     />
   );

@@ -3,7 +3,18 @@ import { useState } from "preact/hooks";
 import { admin, adminText } from "../../api/client";
 import { ALIAS, command, visible } from "../../format";
 import { href, navigate, route } from "../../router";
-import { Async, Button, Empty, Menu, Table, TextField, confirmAction, useQuery } from "../../ui";
+import { may } from "../../session";
+import {
+  Async,
+  Button,
+  CodeBlock,
+  Empty,
+  Menu,
+  Table,
+  TextField,
+  confirmAction,
+  useQuery,
+} from "../../ui";
 import { withInput } from "../common/commands";
 import { DetailHeading, Intro } from "../common/layout";
 import {
@@ -58,7 +69,12 @@ function PolicyList() {
   return (
     <>
       <Intro text="A request needs a statement that allows it. A Deny overrides every Allow.">
-        <Button variant="primary" icon={Plus} href={href("identity/policies/new")}>
+        <Button
+          variant="primary"
+          icon={Plus}
+          hidden={!may("admin:CreatePolicy")}
+          href={href("identity/policies/new")}
+        >
           Create policy
         </Button>
       </Intro>
@@ -114,8 +130,8 @@ function PolicyMenu({ name }: { name: string }) {
     <Menu
       label={`Actions for ${visible(name)}`}
       items={[
-        { label: "Duplicate", onSelect: duplicate },
-        { label: "Delete", danger: true, onSelect: remove },
+        { label: "Duplicate", hidden: !may("admin:CreatePolicy"), onSelect: duplicate },
+        { label: "Delete", hidden: !may("admin:DeletePolicy"), danger: true, onSelect: remove },
       ]}
     />
   );
@@ -145,6 +161,7 @@ function PolicyDraft({ existingName, initial }: { existingName?: string; initial
     await admin("PUT", "add-canned-policy", { query: { name }, body: draft });
     navigate(href("identity/policies"));
   };
+  if (!may("admin:CreatePolicy")) return <CodeBlock text={initial} />;
   return (
     <>
       {!existingName && (

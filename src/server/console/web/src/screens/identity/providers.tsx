@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import { ALIAS, command } from "../../format";
-import { config } from "../../session";
+import { config, mayAny } from "../../session";
 import { Button, FormDialog, Select, TextField, openDialog } from "../../ui";
 import { useFields } from "../common/fields";
 import { Panel } from "../common/layout";
@@ -23,7 +23,12 @@ export function Providers() {
         description="Directory users can sign in once a policy is attached to them or to one of their groups."
       >
         <Targets subsystem="identity_ldap" noun="LDAP server">
-          <Button onClick={() => openDialog(<AttachLdapDialog />)}>Attach policies</Button>
+          <Button
+            hidden={!mayAny(["admin:UpdatePolicyAssociation", "admin:AttachUserOrGroupPolicy"])}
+            onClick={() => openDialog(<AttachLdapDialog />)}
+          >
+            Attach policies
+          </Button>
         </Targets>
       </Panel>
       <Panel

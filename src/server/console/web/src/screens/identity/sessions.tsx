@@ -1,7 +1,7 @@
 import { Clock, LogOut } from "lucide-preact";
 import { admin } from "../../api/client";
 import { ALIAS, command, visible } from "../../format";
-import { session } from "../../session";
+import { may, session } from "../../session";
 import { Async, Badge, Empty, IconButton, Table, Time, confirmAction, useQuery } from "../../ui";
 import { Intro } from "../common/layout";
 import { listAllKeys, realmOf } from "./api";
@@ -73,6 +73,7 @@ export function Sessions() {
                 cell: (row) => (
                   <IconButton
                     icon={LogOut}
+                    hidden={!may("admin:RemoveServiceAccount")}
                     label={`Revoke the sessions of ${visible(row.parentUser)}`}
                     onClick={() => confirmRevokeSessions(row.parentUser)}
                   />

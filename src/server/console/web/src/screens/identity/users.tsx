@@ -4,7 +4,7 @@ import { admin } from "../../api/client";
 import type { UserInfo } from "../../api/schema";
 import { ALIAS, command, visible } from "../../format";
 import { href, navigate, route } from "../../router";
-import { session } from "../../session";
+import { may, session } from "../../session";
 import {
   Async,
   Button,
@@ -36,6 +36,8 @@ import {
 } from "./api";
 import {
   AssignmentCard,
+  mayAttachPolicies,
+  mayChangeMembers,
   NameLink,
   NameLinks,
   NamePicker,
@@ -59,7 +61,12 @@ function UserList() {
   return (
     <>
       <Intro text="A user's name and password work both in the console and as S3 credentials.">
-        <Button variant="primary" icon={Plus} onClick={() => openDialog(<CreateUserDialog />)}>
+        <Button
+          variant="primary"
+          icon={Plus}
+          hidden={!may("admin:CreateUser")}
+          onClick={() => openDialog(<CreateUserDialog />)}
+        >
           Create user
         </Button>
       </Intro>
@@ -119,7 +126,12 @@ function UserDetails({ name }: { name: string }) {
         <>
           <DetailHeading title={name} back={href("identity/users")}>
             <UserStatus user={user} />
-            <Button href={href("identity/explain", { user: name })}>Explain access</Button>
+            <Button
+              hidden={!may("admin:GetPolicy")}
+              href={href("identity/explain", { user: name })}
+            >
+              Explain access
+            </Button>
             <UserMenu name={name} status={user.status} />
           </DetailHeading>
           {user.suspension && <Notice tone="warning">{user.suspension}</Notice>}
@@ -130,7 +142,9 @@ function UserDetails({ name }: { name: string }) {
               kind="groups"
               names={user.memberOf ?? []}
               load={listGroups}
-              readOnly={realmOf(name) !== "builtin"}
+              readOnly={
+                realmOf(name) !== "builtin" || !mayChangeMembers() || !may("admin:ListGroups")
+              }
               save={async ({ added, removed }) => {
                 for (const group of added) await addMembers(group, [name]);
                 for (const group of removed) await removeMembers(group, [name]);
@@ -178,18 +192,32 @@ function UserMenu({ name, status }: { name: string; status: string }) {
   const builtinItems = [
     {
       label: "Reset password",
+      hidden: !may("admin:CreateUser"),
       onSelect: () => openDialog(<ResetPasswordDialog name={name} status={status} />),
     },
     status === "enabled"
-      ? { label: "Disable", onSelect: disable }
-      : { label: "Enable", onSelect: () => runAction(() => setStatus("enabled"), "User enabled") },
+      ? { label: "Disable", hidden: !may("admin:DisableUser"), onSelect: disable }
+      : {
+          label: "Enable",
+          hidden: !may("admin:EnableUser"),
+          onSelect: () => runAction(() => setStatus("enabled"), "User enabled"),
+        },
   ];
   // Users cannot disable or delete themselves, and change their password on the account page.
   const isSelf = name === session.value?.user;
   const items = [
     ...(realmOf(name) === "builtin" && !isSelf ? builtinItems : []),
-    { label: "Revoke sessions", onSelect: () => confirmRevokeSessions(name) },
-    !isSelf && { label: "Delete", danger: true, onSelect: remove },
+    {
+      label: "Revoke sessions",
+      hidden: !may("admin:RemoveServiceAccount"),
+      onSelect: () => confirmRevokeSessions(name),
+    },
+    !isSelf && {
+      label: "Delete",
+      hidden: !may("admin:DeleteUser"),
+      danger: true,
+      onSelect: remove,
+    },
   ];
   return <Menu label={`Actions for ${visible(name)}`} items={items} />;
 }
@@ -228,7 +256,7 @@ function NewPasswordField(props: { value: string; onChange: (value: string) => v
   );
 }
 
-function CreateUserDialog() {
+export function CreateUserDialog() {
   const [{ name, password }, bind] = useFields({ name: "", password: "" });
   const [policies, setPolicies] = useState<string[]>([]);
   const create = async () => {
@@ -251,7 +279,14 @@ function CreateUserDialog() {
     >
       <TextField label="User name" required minLength={3} {...bind("name")} />
       <NewPasswordField {...bind("password")} />
-      <NamePicker label="Policies" load={listPolicyNames} value={policies} onChange={setPolicies} />
+      {mayAttachPolicies() && (
+        <NamePicker
+          label="Policies"
+          load={listPolicyNames}
+          value={policies}
+          onChange={setPolicies}
+        />
+      )}
     </FormDialog>
   );
 }

@@ -4,7 +4,7 @@ import { folderOf } from "../../api/objects";
 import type { LinkInfo } from "../../api/schema";
 import { ALIAS, command, visible } from "../../format";
 import { href, route } from "../../router";
-import { may } from "../../session";
+import { may, OWN_ACCOUNT, session } from "../../session";
 import {
   Async,
   Button,
@@ -76,7 +76,22 @@ const COLUMNS: Column<LinkInfo>[] = [
     sort: (link) => link.expiration,
     cell: (link) => <Time value={link.expiration} />,
   },
-  { header: "", cell: (link) => <Button onClick={() => confirmRevoke(link)}>Revoke</Button> },
+  {
+    header: "",
+    cell: (link) => (
+      <Button
+        hidden={
+          !may(
+            "admin:RemoveServiceAccount",
+            link.owner === session.value?.user ? OWN_ACCOUNT : undefined,
+          )
+        }
+        onClick={() => confirmRevoke(link)}
+      >
+        Revoke
+      </Button>
+    ),
+  },
 ];
 
 export function Links() {
@@ -93,7 +108,10 @@ export function Links() {
     <Page
       title="Share links"
       subtitle="Access for people without an account, until the link expires or is revoked."
-      tabs={may("admin:ListServiceAccounts") && <Tabs label="Owner" items={tabs} />}
+      tabs={
+        may("admin:ListServiceAccounts") &&
+        may("admin:ListUsers") && <Tabs label="Owner" items={tabs} />
+      }
     >
       <Async query={query}>
         {({ links }) => (

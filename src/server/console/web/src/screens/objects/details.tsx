@@ -12,6 +12,7 @@ import {
 } from "../../api/objects";
 import { command, formatBytes, plural, visible } from "../../format";
 import { navigate, route } from "../../router";
+import { may, mayAny } from "../../session";
 import {
   Async,
   Button,
@@ -27,7 +28,7 @@ import {
   Time,
   useQuery,
 } from "../../ui";
-import { ShareDialog } from "../links/share-dialog";
+import { mayShare, ShareDialog } from "../links/share-dialog";
 import { downloadObject } from "./downloads";
 import { Lock } from "./lock";
 import { cliPath, displayName, viewHref } from "./paths";
@@ -35,10 +36,15 @@ import { Preview } from "./preview";
 import { Versions } from "./versions";
 
 const TABS = [
-  { id: undefined, label: "Overview", View: Overview },
-  { id: "tags", label: "Tags", View: Tags },
-  { id: "versions", label: "Versions", View: Versions },
-  { id: "lock", label: "Lock", View: Lock },
+  { id: undefined, label: "Overview", View: Overview, actions: undefined },
+  { id: "tags", label: "Tags", View: Tags, actions: ["s3:GetObjectTagging"] },
+  { id: "versions", label: "Versions", View: Versions, actions: ["s3:ListBucketVersions"] },
+  {
+    id: "lock",
+    label: "Lock",
+    View: Lock,
+    actions: ["s3:GetObjectRetention", "s3:GetObjectLegalHold"],
+  },
 ] as const;
 
 const METADATA_PREFIX = "x-amz-meta-";
@@ -48,7 +54,9 @@ export function DetailsPanel({ object }: { object: ObjectRef }) {
   const { asOf, tab: tabId } = route.value.query;
   // Requests without a version address the current object, which a view of the past must not do.
   const historyOnly = asOf && !object.versionId;
-  const tabs = TABS.filter(({ id }) => !historyOnly || id === "versions");
+  const tabs = TABS.filter(({ id, actions }) =>
+    historyOnly ? id === "versions" : id === tabId || !actions || mayAny(actions, object),
+  );
   const tab = tabs.find(({ id }) => id === tabId) ?? tabs[0]!;
   const panel = useRef<HTMLElement>(null);
   const opener = useRef(document.activeElement as HTMLElement | null);
@@ -71,10 +79,18 @@ export function DetailsPanel({ object }: { object: ObjectRef }) {
       </div>
       {!historyOnly && (
         <div class="row">
-          <Button icon={Download} onClick={() => downloadObject(object)}>
+          <Button
+            icon={Download}
+            hidden={!mayAny(["s3:GetObject", "s3:GetObjectVersion"], object)}
+            onClick={() => downloadObject(object)}
+          >
             Download
           </Button>
-          <Button icon={Link} onClick={() => openDialog(<ShareDialog target={object} />)}>
+          <Button
+            icon={Link}
+            hidden={!mayShare(object)}
+            onClick={() => openDialog(<ShareDialog target={object} />)}
+          >
             Share
           </Button>
           {!asOf && <CopyButton text={`s3://${object.bucket}/${object.key}`} label="Copy S3 URI" />}
@@ -189,6 +205,9 @@ function TagsForm({ object, initial }: { object: ObjectRef; initial: Pair[] }) {
     <Form
       submitLabel="Save tags"
       success="Tags saved"
+      readOnly={
+        !may(object.versionId ? "s3:PutObjectVersionTagging" : "s3:PutObjectTagging", object)
+      }
       onSubmit={() => putTags(object, tags)}
       command={expressible ? command("tag", ...words) : undefined}
     >

@@ -80,7 +80,11 @@ function FolderActions({ folder, historical }: { folder: FolderRef; historical: 
         hidden={allowedTabs("bucket", folder).length === 0}
         href={href("bucket", { bucket })}
       />
-      <Button icon={Plug} onClick={() => runAction(connect)}>
+      <Button
+        icon={Plug}
+        hidden={!may("admin:CreateServiceAccount", folder)}
+        onClick={() => runAction(connect)}
+      >
         Connect
       </Button>
       {!historical && <CurrentFolderActions folder={folder} />}

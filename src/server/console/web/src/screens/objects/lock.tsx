@@ -10,6 +10,7 @@ import {
 } from "../../api/lock";
 import type { ObjectRef } from "../../api/objects";
 import { command, formatDate } from "../../format";
+import { may } from "../../session";
 import {
   Async,
   Button,
@@ -22,7 +23,7 @@ import {
   useQuery,
 } from "../../ui";
 import { cliPath } from "./paths";
-import { MODE_NAMES, RetentionFields, retentionWords } from "./retention-fields";
+import { confirmationWord, MODE_NAMES, RetentionFields, retentionWords } from "./retention-fields";
 
 function cliTarget({ bucket, key, versionId }: ObjectRef) {
   return [versionId && `--version-id=${versionId}`, cliPath(bucket, key)];
@@ -36,10 +37,18 @@ export function Lock({ object }: { object: ObjectRef }) {
   }
   return (
     <>
-      <h3>Retention</h3>
-      <Async query={retention}>{(stored) => <Retention object={object} {...stored} />}</Async>
-      <h3>Legal hold</h3>
-      <Async query={legalHold}>{(isOn) => <LegalHold object={object} isOn={isOn} />}</Async>
+      {may("s3:GetObjectRetention", object) && (
+        <>
+          <h3>Retention</h3>
+          <Async query={retention}>{(stored) => <Retention object={object} {...stored} />}</Async>
+        </>
+      )}
+      {may("s3:GetObjectLegalHold", object) && (
+        <>
+          <h3>Legal hold</h3>
+          <Async query={legalHold}>{(isOn) => <LegalHold object={object} isOn={isOn} />}</Async>
+        </>
+      )}
     </>
   );
 }
@@ -55,7 +64,9 @@ function Retention({ object, mode, until }: { object: ObjectRef; mode: string; u
           {mode && ` ${isActive ? "until" : "ended"} ${formatDate(until)}`}
         </Status>
       </span>
-      <Button onClick={() => openDialog(dialog)}>Change retention</Button>
+      <Button hidden={!may("s3:PutObjectRetention", object)} onClick={() => openDialog(dialog)}>
+        Change retention
+      </Button>
     </div>
   );
 }
@@ -69,12 +80,12 @@ function RetentionDialog({ object, activeMode }: { object: ObjectRef; activeMode
       title="Change retention"
       submitLabel="Save retention"
       danger={rule.mode === "COMPLIANCE"}
+      typeToConfirm={confirmationWord(rule)}
       command={command("retention", ...retentionWords(rule), flag, ...cliTarget(object))}
       onSubmit={() => putRetention(object, rule, bypass)}
     >
-      <p>The period begins now.</p>
       <RetentionFields rule={rule} onChange={setRule} />
-      {activeMode === "GOVERNANCE" && (
+      {activeMode === "GOVERNANCE" && may("s3:BypassGovernanceRetention", object) && (
         <Checkbox
           label="Bypass governance"
           hint="Needed to shorten or remove the retention, or to change its mode."
@@ -104,7 +115,9 @@ function LegalHold({ object, isOn }: { object: ObjectRef; isOn: boolean }) {
       <span class="grow">
         <Status tone={isOn ? "ok" : "neutral"}>{isOn ? "On" : "Off"}</Status>
       </span>
-      <Button onClick={change}>{verb} legal hold</Button>
+      <Button hidden={!may("s3:PutObjectLegalHold", object)} onClick={change}>
+        {verb} legal hold
+      </Button>
     </div>
   );
 }

@@ -1,5 +1,6 @@
 /** The inputs of a retention, for a version or as the default of a bucket. */
-import type { RetentionRule } from "../../api/lock";
+import { periodEnd, type RetentionRule } from "../../api/lock";
+import { formatDate } from "../../format";
 import { session } from "../../session";
 import { Notice, Select, TextField } from "../../ui";
 
@@ -16,6 +17,11 @@ export function retentionWords({ mode, count, unit }: RetentionRule): string[] {
   return mode ? ["set", mode.toLowerCase(), count + (unit === "Years" ? "y" : "d")] : ["clear"];
 }
 
+/** Returns the word to type before saving a retention that cannot be undone. */
+export function confirmationWord({ mode }: RetentionRule): string | undefined {
+  return mode === "COMPLIANCE" ? "compliance" : undefined;
+}
+
 export function RetentionFields({
   rule,
   onChange,
@@ -24,6 +30,7 @@ export function RetentionFields({
   onChange: (rule: RetentionRule) => void;
 }) {
   const maximum = session.value?.maxRetention;
+  const end = Number(rule.count) > 0 && formatDate(periodEnd(rule));
   const bind = (name: keyof RetentionRule) => ({
     value: rule[name],
     onChange: (value: string) => onChange({ ...rule, [name]: value }),
@@ -43,6 +50,11 @@ export function RetentionFields({
             {...bind("count")}
           />
           <Select label="Period unit" options={UNITS} {...bind("unit")} />
+          {end && (
+            <p role="status">
+              A period that begins now ends on <strong>{end}</strong>.
+            </p>
+          )}
         </>
       )}
       {rule.mode === "GOVERNANCE" && (

@@ -7,6 +7,7 @@ import type { ObjectRef } from "../../api/objects";
 import { fetchVersioning, permanentLossReason } from "../../api/versioning";
 import { command, formatBytes, formatDate } from "../../format";
 import { route } from "../../router";
+import { may } from "../../session";
 import { Async, Badge, Button, confirmAction, Empty, Menu, runAction, Time, toast } from "../../ui";
 import { downloadObject } from "./downloads";
 import { cliPath, displayName, viewHref } from "./paths";
@@ -80,6 +81,8 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
   const { key, versionId, modified, latest } = entry;
   const version = { bucket, key, versionId };
   const isMarker = entry.kind === "deleteMarker";
+  const isReadable =
+    !isMarker && (may("s3:GetObjectVersion", version) || (latest && may("s3:GetObject", version)));
   const [busy, setBusy] = useState(false);
   const run = async (action: () => Promise<void>) => {
     setBusy(true);
@@ -97,7 +100,7 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
   return (
     <li class="row">
       <div class="grow">
-        {isMarker ? (
+        {!isReadable ? (
           <Time value={modified} />
         ) : (
           <a href={viewHref({ version: versionId, tab: undefined })}>
@@ -110,12 +113,12 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
         </div>
       </div>
       {latest && !isMarker && <Badge>Current</Badge>}
-      {latest && isMarker && !route.value.query.asOf && (
+      {latest && isMarker && !route.value.query.asOf && may("s3:DeleteObjectVersion", version) && (
         <Button busy={busy} onClick={() => run(() => undelete(bucket, key))}>
           Undelete
         </Button>
       )}
-      {!latest && !isMarker && (
+      {!latest && isReadable && may("s3:PutObject", version) && (
         <Button busy={busy} onClick={() => run(() => restore(version))}>
           Restore
         </Button>
@@ -123,12 +126,18 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
       <Menu
         label={`Actions for version ${versionId}`}
         items={[
-          !isMarker && {
+          isReadable && {
             label: "Download",
             icon: Download,
             onSelect: () => downloadObject(version),
           },
-          { label: "Delete version", icon: Trash2, danger: true, onSelect: confirmDelete },
+          {
+            label: "Delete version",
+            hidden: !may("s3:DeleteObjectVersion", version),
+            icon: Trash2,
+            danger: true,
+            onSelect: confirmDelete,
+          },
         ]}
       />
     </li>

@@ -3,6 +3,7 @@ import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import type { ExplainRequest, StatementResult } from "../../api/schema";
 import { ALIAS, command, visible } from "../../format";
+import { may } from "../../session";
 import {
   Async,
   Badge,
@@ -69,6 +70,7 @@ export function Explainer({ initial, drafts }: Props) {
     context,
     ...drafts,
   };
+  const mayNameOthers = may("admin:GetUser") && may("admin:GetPolicy");
   const [submitted, setSubmitted] = useState(initial.action ? request : undefined);
   const line = command(
     "admin",
@@ -88,9 +90,11 @@ export function Explainer({ initial, drafts }: Props) {
           command={drafts ? undefined : line}
           onSubmit={async () => setSubmitted(request)}
         >
-          <Checkbox label="Anonymous request" checked={anonymous} onChange={setAnonymous} />
+          {mayNameOthers && (
+            <Checkbox label="Anonymous request" checked={anonymous} onChange={setAnonymous} />
+          )}
           <div class="field-columns">
-            {!anonymous && (
+            {!anonymous && (mayNameOthers || initial.user) && (
               <SuggestField
                 label="User or access key"
                 placeholder="Yourself"
@@ -158,8 +162,15 @@ function StatementDetails({ result }: { result: StatementResult }) {
       </summary>
       <div class="stack">
         {result.failedConditions?.map(({ operator, key, expected, actual }) => (
-          <Notice tone="warning" title={`${key} must satisfy ${operator} ${expected.join(", ")}`}>
-            The request has {actual.length ? visible(actual.join(", ")) : "no value for it"}.
+          <Notice
+            tone="warning"
+            title={`${key} must satisfy ${operator} ${expected.map((value) => value || '""').join(", ")}`}
+          >
+            The request has{" "}
+            {actual.length
+              ? visible(actual.map((value) => value || "an empty value").join(", "))
+              : "no value for it"}
+            .
           </Notice>
         ))}
         {statement ? (

@@ -2,6 +2,7 @@ import { Download, Upload } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { type AdminPath, admin, adminFetch } from "../../api/client";
 import { ALIAS, command, visible } from "../../format";
+import { may } from "../../session";
 import {
   Button,
   CodeBlock,
@@ -20,6 +21,8 @@ import { PasswordDialog } from "../common/secrets";
 interface Archive {
   title: string;
   description: string;
+  exportAction: string;
+  importAction: string;
   importWarning: string;
   importCommand: string;
   startExport: () => void;
@@ -36,6 +39,8 @@ async function download(path: AdminPath<"GET">, name: string, headers?: Record<s
 const ARCHIVES: Archive[] = [
   {
     title: "Identities",
+    exportAction: "admin:ExportIAM",
+    importAction: "admin:ImportIAM",
     description:
       "Users, groups, policies and access keys, with their secrets. MinIO's archives can be imported too.",
     importWarning: MERGE_WARNING,
@@ -67,6 +72,8 @@ const ARCHIVES: Archive[] = [
   },
   {
     title: "Bucket settings",
+    exportAction: "admin:ExportBucketMetadata",
+    importAction: "admin:ImportBucketMetadata",
     description:
       "Policies, tags, versioning, default encryption and quotas. Objects, and buckets without such settings, are not included.",
     importWarning: MERGE_WARNING,
@@ -84,6 +91,8 @@ const ARCHIVES: Archive[] = [
   },
   {
     title: "Server settings",
+    exportAction: "admin:ConfigUpdate",
+    importAction: "admin:ConfigUpdate",
     description: "All runtime settings, with the secrets of identity providers and webhooks.",
     importWarning: "This replaces all settings. The current ones remain in the history.",
     importCommand: `${command("admin", "config", "import", ALIAS)} < settings.txt`,
@@ -94,12 +103,21 @@ const ARCHIVES: Archive[] = [
 
 export function Archives() {
   return ARCHIVES.map((archive) => (
-    <Panel key={archive.title} title={archive.title} description={archive.description}>
+    <Panel
+      key={archive.title}
+      title={archive.title}
+      description={archive.description}
+      hidden={!may(archive.exportAction) && !may(archive.importAction)}
+    >
       <div class="row">
-        <Button icon={Download} onClick={archive.startExport}>
+        <Button icon={Download} hidden={!may(archive.exportAction)} onClick={archive.startExport}>
           Export
         </Button>
-        <Button icon={Upload} onClick={() => openDialog(<ImportDialog archive={archive} />)}>
+        <Button
+          icon={Upload}
+          hidden={!may(archive.importAction)}
+          onClick={() => openDialog(<ImportDialog archive={archive} />)}
+        >
           Import
         </Button>
       </div>

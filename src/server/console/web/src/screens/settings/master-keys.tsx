@@ -3,6 +3,7 @@ import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import { ALIAS, command } from "../../format";
 import { href, navigate } from "../../router";
+import { may, OWN_ACCOUNT } from "../../session";
 import {
   Async,
   Badge,
@@ -28,8 +29,15 @@ export function MasterKeys() {
   return (
     <>
       <Intro text="Master keys protect the keys that encrypt objects.">
-        <Button onClick={confirmRewrap}>Re-wrap objects</Button>
-        <Button variant="primary" icon={Plus} onClick={() => openDialog(<CreateKeyDialog />)}>
+        <Button hidden={!may("admin:StartBatchJob")} onClick={confirmRewrap}>
+          Re-wrap objects
+        </Button>
+        <Button
+          variant="primary"
+          icon={Plus}
+          hidden={!may("kms:CreateKey", OWN_ACCOUNT)}
+          onClick={() => openDialog(<CreateKeyDialog />)}
+        >
           Create master key
         </Button>
       </Intro>
@@ -101,8 +109,12 @@ function KeyMenu({ name }: { name: string }) {
     <Menu
       label={`Actions for ${name}`}
       items={[
-        { label: "Test", onSelect: () => runAction(test, "Encryption and decryption work") },
-        { label: "Rotate", onSelect: rotate },
+        {
+          label: "Test",
+          hidden: !may("kms:KeyStatus", OWN_ACCOUNT),
+          onSelect: () => runAction(test, "Encryption and decryption work"),
+        },
+        { label: "Rotate", hidden: !may("kms:RotateKey", OWN_ACCOUNT), onSelect: rotate },
       ]}
     />
   );

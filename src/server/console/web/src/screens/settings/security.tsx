@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import type { VNode } from "preact";
 import { admin } from "../../api/client";
 import { ALIAS, command } from "../../format";
-import { session } from "../../session";
+import { may, session } from "../../session";
 import { Async, Button, Checkbox, Facts, Notice, Status, openDialog, useQuery } from "../../ui";
 import { ChangePasswordDialog } from "../account/password";
 import { Panel, capitalize } from "../common/layout";
@@ -20,6 +20,7 @@ export function Security() {
       </Panel>
       <Panel
         title="Node CA"
+        hidden={!may("admin:ServerInfo")}
         description="The internal certificate authority with which nodes authenticate each other. Rotating it does not affect clients."
       >
         <Async query={ca}>
