@@ -4,11 +4,25 @@
 //! authorize a request.
 
 use super::context::ConditionValues;
+use super::statement::Statement;
 use super::{AccessRequest, Effect, Policy, S3_ARN_PREFIX};
 use crate::action::Action;
 use crate::permit::Resource;
 
 impl Policy {
+    fn allows(&self, user: Option<&str>, action: Action) -> impl Iterator<Item = &Statement> {
+        self.statements.iter().filter(move |statement| {
+            statement.effect == Effect::Allow
+                && statement.actions.contains(action)
+                && statement.matches_principal(user)
+        })
+    }
+
+    /// Returns whether an Allow has `action`, whatever its resources and conditions.
+    pub fn may_grant(&self, user: Option<&str>, action: Action) -> bool {
+        self.allows(user, action).next().is_some()
+    }
+
     /// Returns the names directly in `parent` on which an Allow may grant `action`, whatever its
     /// conditions. `parent` is `BUCKET/FOLDER/`, or empty for buckets. A name may end with `*`.
     pub fn grantable_names(
@@ -21,12 +35,7 @@ impl Policy {
         let parent = format!("{S3_ARN_PREFIX}{parent}");
         let mut names = Vec::new();
         context.begin_decision();
-        let allows = self.statements.iter().filter(|statement| {
-            statement.effect == Effect::Allow
-                && statement.actions.contains(action)
-                && statement.matches_principal(user)
-        });
-        for statement in allows {
+        for statement in self.allows(user, action) {
             if statement.resources.negated {
                 names.push("*".to_owned());
             }

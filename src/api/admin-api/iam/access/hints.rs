@@ -20,7 +20,7 @@ const SELF_SERVICE: [Action; 5] = [
 ];
 
 /// Returns the actions that may succeed on a bucket and the objects directly in one of its folders,
-/// or else on a new bucket. Both include those on the caller's own account.
+/// or else on a new bucket or a master key. Both include those on the caller's own account.
 pub(super) async fn list(
     bucket: Option<&BucketName>,
     folder: &str,
@@ -52,6 +52,9 @@ pub(super) async fn list(
             Some(_) if action.is_on_object() => names.next().is_some(),
             None if action == Action::CreateBucket => {
                 names.any(|name| !ctx.state.buckets.contains_key(name.as_str()))
+            }
+            None if action.as_str().starts_with("kms:") => {
+                policies.iter().any(|policy| policy.may_grant(user, action))
             }
             _ => SELF_SERVICE.contains(&action),
         };
