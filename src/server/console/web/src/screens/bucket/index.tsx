@@ -5,13 +5,13 @@ import { may } from "../../session";
 import { Button, Empty, openDialog } from "../../ui";
 import { TabbedPage } from "../common/tabbed-page";
 import { Access } from "./access";
+import { HeaderBadges } from "./badges";
 import { ConnectDialog } from "./connect";
 import { Cors } from "./cors";
 import { Events } from "./events";
 import { General } from "./general";
 import { Lifecycle } from "./lifecycle";
 import { BucketPolicy } from "./policy";
-import { BucketPublicBadge } from "./public-badge";
 import { Replication } from "./replication";
 import { Uploads } from "./uploads";
 import { Website } from "./website";
@@ -36,7 +36,7 @@ export default function BucketSettings() {
     );
   const actions = (
     <>
-      <BucketPublicBadge bucket={bucket} />
+      <HeaderBadges bucket={bucket} />
       <Button icon={FolderOpen} href={href("objects", { bucket })}>
         Objects
       </Button>

@@ -20,7 +20,7 @@ import {
   Time,
   useQuery,
 } from "../../ui";
-import { PublicBadge } from "../bucket/public-badge";
+import { BucketBadges } from "../bucket/badges";
 import { folderHref } from "../objects/paths";
 import { CreateBucketDialog } from "./create-bucket";
 import { HealthSummary } from "./health-summary";
@@ -57,8 +57,7 @@ function renderProperties({ details, access }: BucketRow) {
   const objects = details?.quota?.objects;
   return (
     <div class="row">
-      <PublicBadge access={details?.public} />
-      {details?.versioning && <Badge>Versioned</Badge>}
+      <BucketBadges details={details} />
       {!!quota && <Badge>Quota {formatBytes(quota)}</Badge>}
       {!!objects && <Badge>Quota {plural(objects, "object")}</Badge>}
       {access.read !== access.write && <Badge>{access.read ? "Read-only" : "Write-only"}</Badge>}

@@ -3,7 +3,7 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { FolderRef } from "../../api/objects";
 import { navigate, type QueryParameters } from "../../router";
 import { IconButton } from "../../ui";
-import { BucketPublicBadge } from "../bucket/public-badge";
+import { HeaderBadges } from "../bucket/badges";
 import { displayName, folderHref, pathHref } from "./paths";
 
 interface BreadcrumbsProps {
@@ -65,7 +65,7 @@ export function PathBar({ folder, query }: BreadcrumbsProps) {
         <>
           <Breadcrumbs folder={folder} query={query} />
           <IconButton icon={Pencil} label="Edit path" onClick={() => setEditing(true)} />
-          <BucketPublicBadge bucket={folder.bucket} />
+          <HeaderBadges bucket={folder.bucket} />
         </>
       )}
     </div>
