@@ -14,11 +14,17 @@ import { childText } from "./xml";
 
 const MAX_SINGLE_COPY_BYTES = 5 * 2 ** 30;
 const COPY_PART_BYTES = 256 * 2 ** 20;
-const CONTENT_HEADERS = [...OVERRIDDEN_HEADERS, "content-language", "expires", "x-amz-meta-"];
-const STORAGE_HEADERS = ["x-amz-storage-class"];
-const ENCRYPTION_HEADER = "x-amz-server-side-encryption";
+export const USER_METADATA_PREFIX = "x-amz-meta-";
+export const CONTENT_HEADERS = [
+  ...OVERRIDDEN_HEADERS,
+  "content-language",
+  "expires",
+  USER_METADATA_PREFIX,
+];
+export const STORAGE_HEADERS = ["x-amz-storage-class", "x-amz-website-redirect-location"];
+export const ENCRYPTION_HEADER = "x-amz-server-side-encryption";
 
-function pickHeaders({ headers }: ObjectHead, prefixes: string[]): Record<string, string> {
+export function pickHeaders({ headers }: ObjectHead, prefixes: string[]): Record<string, string> {
   return Object.fromEntries(
     Object.entries(headers).filter(([name]) => prefixes.some((prefix) => name.startsWith(prefix))),
   );
@@ -41,29 +47,58 @@ export async function copyObject(
     head,
     keepsKey ? [...STORAGE_HEADERS, ENCRYPTION_HEADER] : STORAGE_HEADERS,
   );
+  const condition = overwrite ? undefined : { "If-None-Match": "*" };
+  await writeCopy(source, head, target, { storage, condition, signal });
+  return head.etag;
+}
+
+interface CopyOptions {
+  /** The headers that a copy does not inherit, such as its storage class. */
+  storage: Record<string, string>;
+  /** Replaces the content headers and the user metadata. */
+  content?: Record<string, string>;
+  /** The precondition on the target. */
+  condition?: Record<string, string>;
+  signal?: AbortSignal;
+}
+
+/** Copies the object that `head` describes, with its tags. Above 5 GiB, copies it in parts. */
+export async function writeCopy(
+  source: ObjectRef,
+  head: ObjectHead,
+  target: ObjectRef,
+  { storage, content, condition, signal }: CopyOptions,
+): Promise<void> {
   const version = encodeQuery({ versionId: source.versionId });
   const from = {
     "x-amz-copy-source": `${source.bucket}/${encodeURIComponent(source.key)}${version}`,
     "x-amz-copy-source-if-match": head.etag,
   };
-  const condition = overwrite ? undefined : { "If-None-Match": "*" };
+
   const request = { ...target, signal, action: "s3:PutObject" };
 
   if (head.size <= MAX_SINGLE_COPY_BYTES) {
     const response = await s3("PUT", {
       ...request,
-      headers: { ...from, ...storage, ...condition },
+      headers: {
+        ...from,
+        ...storage,
+        ...content,
+        ...condition,
+        "x-amz-metadata-directive": content ? "REPLACE" : "COPY",
+      },
     });
     expectDocument(response, "CopyObjectResult");
-    return head.etag;
+    return;
   }
 
   const headers: Record<string, string> = {
-    ...pickHeaders(head, CONTENT_HEADERS),
+    ...(content ?? pickHeaders(head, CONTENT_HEADERS)),
     ...storage,
     ...condition,
   };
-  if (head.headers["x-amz-tagging-count"]) {
+  // The count is absent for a user who may not read tags. An edit must fail rather than drop them.
+  if (content || head.headers["x-amz-tagging-count"]) {
     headers["x-amz-tagging"] = encodeTags(await getTags(source, signal));
   }
   const uploadId = await createUpload({ ...request, headers });
@@ -78,7 +113,6 @@ export async function copyObject(
       part.etag = childText(expectDocument(response, "CopyPartResult"), "ETag");
     }
     await completeUpload({ ...request, headers: condition }, uploadId, parts);
-    return head.etag;
   } catch (error) {
     await abortUpload(target, uploadId);
     throw error;

@@ -1,7 +1,10 @@
 /** The side panel with the preview, metadata, tags, versions and lock of one object. */
-import { Download, Link, X } from "lucide-preact";
+import { Download, Link, Pencil, X } from "lucide-preact";
+import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { USER_METADATA_PREFIX } from "../../api/copy";
 import { hasStatus } from "../../api/error";
+import { activeRetention, decodeHeader } from "../../api/metadata";
 import {
   getTags,
   headObject,
@@ -10,7 +13,7 @@ import {
   type Pair,
   putTags,
 } from "../../api/objects";
-import { command, formatBytes, plural, visible } from "../../format";
+import { command, formatBytes, formatDate, plural, visible } from "../../format";
 import { navigate, route } from "../../router";
 import { may, mayAny } from "../../session";
 import {
@@ -24,6 +27,8 @@ import {
   Notice,
   openDialog,
   PairsEditor,
+  showError,
+  Status,
   Tabs,
   Time,
   useQuery,
@@ -33,6 +38,7 @@ import { downloadObject } from "./downloads";
 import { Lock } from "./lock";
 import { cliPath, displayName, viewHref } from "./paths";
 import { Preview } from "./preview";
+import { MODE_NAMES } from "./retention-fields";
 import { Versions } from "./versions";
 
 const TABS = [
@@ -47,8 +53,13 @@ const TABS = [
   },
 ] as const;
 
-const METADATA_PREFIX = "x-amz-meta-";
 const ENCRYPTION_NAMES: Record<string, string> = { AES256: "SSE-S3", "aws:kms": "SSE-KMS" };
+const REPLICATION_STATES: Record<string, ComponentChildren> = {
+  PENDING: <Status tone="info">Pending</Status>,
+  COMPLETED: <Status tone="ok">Completed</Status>,
+  FAILED: <Status tone="danger">Failed</Status>,
+  REPLICA: "Replica",
+};
 
 export function DetailsPanel({ object }: { object: ObjectRef }) {
   const { asOf, tab: tabId } = route.value.query;
@@ -115,6 +126,11 @@ export function DetailsPanel({ object }: { object: ObjectRef }) {
   );
 }
 
+async function editMetadata(object: ObjectRef, head: ObjectHead): Promise<void> {
+  const { MetadataDialog } = await import("./metadata-dialog");
+  openDialog(<MetadataDialog object={object} head={head} />);
+}
+
 function Overview({ object }: { object: ObjectRef }) {
   const query = useQuery((signal) => headObject(object, signal), []);
   if (hasStatus(query.error, 404)) {
@@ -123,7 +139,8 @@ function Overview({ object }: { object: ObjectRef }) {
   if (hasStatus(query.error, 400)) {
     return (
       <Empty title="Object not readable">
-        If it is encrypted with SSE-C, use a client that has its key.
+        If it is encrypted with SSE-C, use a client that has its key to read it or to change its
+        metadata.
       </Empty>
     );
   }
@@ -133,31 +150,25 @@ function Overview({ object }: { object: ObjectRef }) {
         <>
           <Preview key={head.etag} object={object} head={head} />
           <Metadata head={head} />
+          {!object.versionId && may("s3:PutObject", object) && (
+            <div>
+              <Button icon={Pencil} onClick={() => editMetadata(object, head).catch(showError)}>
+                Edit metadata
+              </Button>
+            </div>
+          )}
         </>
       )}
     </Async>
   );
 }
 
-/** One RFC 2047 encoded word, and the space that separates it from the next. */
-const ENCODED_WORD =
-  /=\?UTF-8\?B\?((?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?)\?=(?: (?==\?))?/g;
-
-/**
- * Decodes a header. The server sends user metadata as encoded words, and other headers as UTF-8,
- * which browsers read as Latin-1.
- */
-function decodeHeader(value = ""): string {
-  const bytes = value.replace(ENCODED_WORD, (_, base64: string) => atob(base64));
-  return visible(
-    new TextDecoder().decode(Uint8Array.from(bytes, (character) => character.charCodeAt(0))),
-  );
-}
-
-function Metadata({ head: { size, etag, headers } }: { head: ObjectHead }) {
-  const text = (name: string) => decodeHeader(headers[name]);
+function Metadata({ head }: { head: ObjectHead }) {
+  const { size, etag, headers } = head;
+  const retention = activeRetention(head);
+  const text = (name: string) => visible(decodeHeader(headers[name]));
   const expiry = /expiry-date="(.*?)"/.exec(text("x-amz-expiration"))?.[1];
-  const custom = Object.keys(headers).filter((name) => name.startsWith(METADATA_PREFIX));
+  const custom = Object.keys(headers).filter((name) => name.startsWith(USER_METADATA_PREFIX));
   return (
     <>
       <Facts
@@ -165,9 +176,16 @@ function Metadata({ head: { size, etag, headers } }: { head: ObjectHead }) {
           ["Size", <span title={plural(size, "byte")}>{formatBytes(size)}</span>],
           ["Modified", <Time value={headers["last-modified"]} />],
           ["Expires", expiry && <Time value={expiry} />],
+          [
+            "Retention",
+            retention && `${MODE_NAMES[retention.mode]} until ${formatDate(retention.until)}`,
+          ],
+          ["Legal hold", text("x-amz-object-lock-legal-hold") === "ON" && "On"],
+          ["Replication", REPLICATION_STATES[text("x-amz-replication-status")]],
           ["Type", text("content-type")],
           ["Encoding", text("content-encoding")],
           ["Disposition", text("content-disposition")],
+          ["Language", text("content-language")],
           ["Caching", text("cache-control")],
           ["Storage class", text("x-amz-storage-class")],
           ["Encryption", ENCRYPTION_NAMES[text("x-amz-server-side-encryption")]],
@@ -179,7 +197,9 @@ function Metadata({ head: { size, etag, headers } }: { head: ObjectHead }) {
       {custom.length > 0 && (
         <>
           <h3>User metadata</h3>
-          <Facts items={custom.map((name) => [name.slice(METADATA_PREFIX.length), text(name)])} />
+          <Facts
+            items={custom.map((name) => [name.slice(USER_METADATA_PREFIX.length), text(name)])}
+          />
         </>
       )}
     </>
