@@ -1,24 +1,17 @@
-import type { ConfigHelp } from "../../api/schema";
+import type { ConfigHelp, KeyHelp } from "../../api/schema";
 import { Select, TextField } from "../../ui";
 import { capitalize } from "../common/layout";
 import { type Section, type Values, isOff } from "./config";
 import "./settings.css";
 
-const SWITCH_OPTIONS = [
-  { value: "", label: "Default" },
-  { value: "on", label: "On" },
-  { value: "off", label: "Off" },
-];
-
 /** Returns the options of a type such as `reject|drop`, and the selected one. */
-function choicesOf(type: string, value: string) {
-  if (type === "on|off") {
-    return { options: SWITCH_OPTIONS, value: value && (isOff(value) ? "off" : "on") };
-  }
+function choicesOf({ type, defaultText }: KeyHelp, stored: string) {
+  const value = type === "on|off" ? stored && (isOff(stored) ? "off" : "on") : stored;
+  const unset = defaultText ? `Default (${defaultText})` : "Not set";
   // The stored value may be another spelling of a choice.
   const choices = [...new Set(["", ...type.split("|"), value])];
   return {
-    options: choices.map((choice) => ({ value: choice, label: choice || "Not set" })),
+    options: choices.map((choice) => ({ value: choice, label: capitalize(choice) || unset })),
     value,
   };
 }
@@ -30,20 +23,29 @@ interface Props {
   onChange: (changes: Values) => void;
 }
 
-/** One field for each key that the server describes. Labels are the keys of `admin config`. */
+/** One field for each key that the server describes. The required ones come first. */
 export function SettingFields({ help, section, changes, onChange }: Props) {
+  const settings = help.keysHelp
+    .filter(({ compatibilityOnly }) => !compatibilityOnly)
+    .sort((a, b) => Number(a.optional) - Number(b.optional));
   return (
     <div class="setting-fields">
-      {help.keysHelp.map(({ key, type, description, optional }) => {
+      {settings.map((setting) => {
+        const { key, label, type, description, optional, defaultText } = setting;
         const variable = section?.overrides[key];
         const value = changes[key] ?? section?.values[key] ?? "";
         const field = {
-          label: key,
-          hint: variable ? `Set by ${variable} on this node.` : `${capitalize(description)}.`,
+          label,
+          hint: (
+            <>
+              {variable ? `Set by ${variable} on this node.` : `${capitalize(description)}.`}{" "}
+              <code>{key}</code>
+            </>
+          ),
           onChange: (next: string) => onChange({ ...changes, [key]: next }),
         };
         return type.includes("|") && !variable ? (
-          <Select key={key} {...field} {...choicesOf(type, value)} />
+          <Select key={key} {...field} {...choicesOf(setting, value)} />
         ) : (
           <TextField
             key={key}
@@ -51,6 +53,7 @@ export function SettingFields({ help, section, changes, onChange }: Props) {
             value={value}
             disabled={Boolean(variable)}
             required={!optional}
+            placeholder={defaultText && `Default: ${defaultText}`}
             type={type === "secret" ? "password" : "text"}
             autoComplete={type === "secret" ? "new-password" : "off"}
           />
