@@ -1,23 +1,10 @@
-/** The command palette (Ctrl-K): pages, buckets, object paths and common actions. */
-import { Database, Folder, type LucideIcon, Plus, SunMoon } from "lucide-preact";
+/** The command palette (Ctrl-K): pages, buckets, object paths, users and common actions. */
 import { useEffect, useLayoutEffect, useState } from "preact/hooks";
+import { admin } from "../api/client";
 import { visible } from "../format";
-import { allowedDestinations, allowedTabs } from "../navigation";
-import { href, navigate } from "../router";
-import { CreateBucketDialog } from "../screens/home/create-bucket";
-import { folderHref, pathHref } from "../screens/objects/paths";
-import { session } from "../session";
-import { Dialog, Empty, openDialog, useCloseDialog } from "../ui";
-import { toggleTheme } from "./theme";
-
-const MAX_RESULTS = 50;
-
-interface Command {
-  label: string;
-  group: string;
-  icon: LucideIcon;
-  run: () => void;
-}
+import { may } from "../session";
+import { Dialog, Empty, openDialog, useCloseDialog, useQuery } from "../ui";
+import { type Command, findCommands } from "./commands";
 
 export function openPalette(): void {
   if (!document.querySelector("dialog[open]")) openDialog(<Palette />);
@@ -35,45 +22,15 @@ export function usePaletteShortcut(): void {
   }, []);
 }
 
-function findCommands(text: string): Command[] {
-  const open = (url: string) => () => navigate(url);
-  const commands: Command[] = [
-    ...allowedDestinations().flatMap(({ label, path, icon }) => [
-      { label, group: "Page", icon, run: open(href(path)) },
-      ...allowedTabs(path).map((tab) => ({
-        label: tab.label,
-        group: label,
-        icon,
-        run: open(href(`${path}/${tab.id}`)),
-      })),
-    ]),
-    {
-      label: "Create bucket",
-      group: "Action",
-      icon: Plus,
-      run: () => openDialog(<CreateBucketDialog />),
-    },
-    { label: "Switch theme", group: "Action", icon: SunMoon, run: toggleTheme },
-    ...(session.value?.locations ?? []).map(({ bucket, prefix }) => ({
-      label: prefix ? `${bucket}/${prefix}` : bucket,
-      group: "Bucket",
-      icon: Database,
-      run: open(folderHref({ bucket, prefix })),
-    })),
-  ];
-  const matches = commands.filter(({ label }) =>
-    label.toLowerCase().includes(text.trim().toLowerCase()),
-  );
-  if (text.includes("/")) {
-    matches.unshift({ label: text, group: "Path", icon: Folder, run: open(pathHref(text)) });
-  }
-  return matches.slice(0, MAX_RESULTS);
+async function loadUserNames(signal: AbortSignal): Promise<string[]> {
+  if (!may("admin:ListUsers") || !may("admin:GetUser")) return [];
+  return Object.keys(await admin("GET", "list-users", { signal }));
 }
 
 function Palette() {
   const close = useCloseDialog();
   const [{ text, active }, setState] = useState({ text: "", active: 0 });
-  const commands = findCommands(text);
+  const commands = findCommands(text, useQuery(loadUserNames, []).data ?? []);
   useEffect(() => {
     document.getElementById(`command-${active}`)?.scrollIntoView({ block: "nearest" });
   }, [active]);
@@ -96,7 +53,7 @@ function Palette() {
         type="text"
         role="combobox"
         aria-label="Page, bucket or path"
-        placeholder="Page, bucket, or a path such as photos/2026/"
+        placeholder="Page, action, user, bucket, or a path such as photos/2026/"
         aria-controls="commands"
         aria-expanded={commands.length > 0}
         aria-activedescendant={commands.length > 0 ? `command-${active}` : undefined}

@@ -9,6 +9,11 @@ import { Providers } from "./providers";
 import { Sessions } from "./sessions";
 import { Users } from "./users";
 
+// The command palette loads these together with the screen.
+export { CreateGroupDialog } from "./groups";
+export { KeyDialog } from "./key-dialog";
+export { CreateUserDialog } from "./users";
+
 const VIEWS = {
   users: Users,
   groups: Groups,
