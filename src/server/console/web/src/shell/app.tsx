@@ -1,10 +1,11 @@
 import { useEffect } from "preact/hooks";
-import { route } from "../router";
+import { manualUrl } from "../manual";
+import { href, route } from "../router";
 import { SharedPage } from "../screens/links/shared";
-import { loadSession, session } from "../session";
+import { loadSession, may, session } from "../session";
 import { setUploadOwner } from "../transfers/queue";
 import { TransferBar } from "../transfers/transfer-bar";
-import { Async, DialogHost, Notice, ToastHost, useQuery } from "../ui";
+import { Async, Button, DialogHost, Notice, ToastHost, useQuery } from "../ui";
 import { usePaletteShortcut } from "./palette";
 import { Screen } from "./screen";
 import { Sidebar } from "./sidebar";
@@ -49,9 +50,25 @@ function Console({ user }: { user: string }) {
       <Sidebar />
       <div class="shell-content">
         {session.value?.hasQuorum === false && (
-          <Notice tone="danger">
+          <Notice
+            tone="danger"
+            actions={
+              may("admin:ServerInfo") && <Button href={href("cluster/nodes")}>Show nodes</Button>
+            }
+          >
             This node cannot reach a Raft quorum. Data may be out of date, and changes fail until
-            enough nodes are back.
+            enough nodes are back.{" "}
+            {may("admin:ServerInfo") ? (
+              <>
+                Start the offline nodes. If they are lost,{" "}
+                <a href={manualUrl("recover/lost-quorum.md")} target="_blank">
+                  recover the quorum
+                </a>
+                .
+              </>
+            ) : (
+              "Tell an administrator."
+            )}
           </Notice>
         )}
         <main key={name} tabIndex={-1}>

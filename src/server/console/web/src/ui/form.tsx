@@ -28,7 +28,6 @@ export interface FormProps {
 
 /** In a long form, a new error would be outside the scrolled area. */
 function revealError(element: HTMLElement | null): void {
-  element?.focus({ preventScroll: true });
   element?.scrollIntoView({ block: "center" });
 }
 
@@ -70,7 +69,7 @@ export function Form(props: FormProps) {
         />
       )}
       {error !== undefined && (
-        <div ref={revealError} class="form-error" tabIndex={-1}>
+        <div ref={revealError}>
           <ErrorNotice error={error} />
         </div>
       )}

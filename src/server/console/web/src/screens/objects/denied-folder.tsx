@@ -1,5 +1,6 @@
 import { Folder, FolderLock, Upload } from "lucide-preact";
 import type { FolderRef } from "../../api/objects";
+import { href } from "../../router";
 import { may, session } from "../../session";
 import { Button, Empty, ErrorNotice } from "../../ui";
 import { displayName, folderHref } from "./paths";
@@ -11,13 +12,17 @@ export function DeniedFolder({ folder, error }: { folder: FolderRef; error: unkn
       bucket === folder.bucket && prefix !== folder.prefix && prefix.startsWith(folder.prefix),
   );
   if (below.length > 0) {
+    const attempt = { action: "s3:ListBucket", bucket: folder.bucket, key: folder.prefix };
     const links = below.map((location) => (
       <Button key={location.prefix} icon={Folder} href={folderHref(location)}>
         {displayName(location.prefix, folder.prefix)}
       </Button>
     ));
     return (
-      <Empty icon={FolderLock} title="You have access to parts of this folder" action={links} />
+      <Empty icon={FolderLock} title="You have access to parts of this folder" action={links}>
+        Your policies do not allow listing all of it.{" "}
+        <a href={href("identity/explain", attempt)}>Explain</a>
+      </Empty>
     );
   }
   return (
