@@ -195,6 +195,22 @@ def test_config_cannot_disable_an_audit_target_from_the_environment():
     webhook.shutdown()
 
 
+def test_log_and_audit_records_name_admin_changes_without_secrets():
+    server = Server(drives=1)
+    file = server.home / "audit.log"
+    server.variables = {"SARSEN_AUDIT_FILE": str(file)}
+    with server:
+        user, _ = new_user(server)
+        admin(server).attach_policy(["readonly"], user=user)
+        webhook = {"enable": "off", "endpoint": f"http://127.0.0.1:1/{SECRET}", "auth_token": SECRET}
+        admin(server).config_set("logger_webhook:a", webhook)
+        server.stop()
+        for text in (server.log.read_text(), file.read_text()):
+            assert f"attach policies to user {user}: readonly" in text
+            assert "set logger_webhook:a enable=off endpoint=*redacted* auth_token=*redacted*" in text
+            assert SECRET not in text
+
+
 def test_audit_hash_chain_continues_across_restarts():
     server = Server(drives=1)
     file = server.home / "audit.log"

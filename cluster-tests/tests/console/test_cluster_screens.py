@@ -55,6 +55,7 @@ def test_map_predicts_node_failures_and_works_without_a_quorum(cluster, open_con
     console = open_console(first.console_url).sign_in()
     console.click("Cluster", "link")
     expect(console.region("Fault tolerance")).to_contain_text("WritesUnavailable")
+    console.expect_text("Start the offline nodes")
     console.audit("map-without-quorum")
     console.click("Drives", "link")
     console.expect_text("4 of 8 drives online")

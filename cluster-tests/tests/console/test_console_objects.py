@@ -307,6 +307,7 @@ def test_prefix_user_starts_at_the_prefix_and_sees_denials(server, open_console)
         server,
         statement("Allow", "s3:ListBucket", bucket.name, Condition=only_team),
         statement("Allow", "s3:GetObject", f"{bucket.name}/team/*"),
+        statement("Allow", "s3:DeleteObject", f"{bucket.name}/team/*.tmp"),
     )
     console = open_console(server.console_url).sign_in(new_user(server, policy)[0], SECRET)
     expect(console.page.get_by_role("link", name="Cluster")).to_have_count(0)
@@ -321,10 +322,11 @@ def test_prefix_user_starts_at_the_prefix_and_sees_denials(server, open_console)
     console.submit("Close")
 
     console.click(bucket.name, "link")
-    expect(console.page.get_by_role("alert")).to_contain_text("Request ID")
+    expect(console.page.get_by_role("link", name="team", exact=True)).to_be_visible()
     console.audit("denied")
     console.click("Explain", "link")
     console.expect_text("s3:prefix")
+    console.expect_text("The request has an empty value.")
 
 
 @pytest.mark.slow

@@ -5,6 +5,7 @@ from playwright.sync_api import expect
 
 from harness import PASSWORD, SECRET, USER
 from harness.browser import VIEWPORTS, run_shell
+from harness.iam import new_user
 from harness.object_browser import Bucket, browse, choose, expect_listing
 
 TRANSFER_SIZES = """[...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")]
@@ -65,6 +66,25 @@ def test_bucket_is_created_and_browsed_by_keyboard(server, console):
     console.expect_text("text of b")
     keyboard.press("Escape")
     expect(console.page.get_by_role("link", name="b", exact=True)).to_be_focused()
+
+
+def test_palette_finds_tabs_bucket_settings_users_and_actions(server, open_console):
+    bucket, (user, _) = server.bucket(), new_user(server)
+    console = open_console(server.console_url).sign_in()
+    for text, route in {
+        f"lifecycle {bucket}": f"bucket/lifecycle?bucket={bucket}",
+        "replication": f"bucket/replication?bucket={bucket}",
+        "notifications": "settings/events",
+        "migration": "settings/migrate",
+        "ldap": "identity/providers",
+        user: f"identity/users?name={user}",
+        "create user": f"identity/users?name={user}",
+    }.items():
+        console.page.keyboard.press("Control+k")
+        console.fill("Page, bucket or path", text)
+        console.dialog.get_by_role("option").first.click()
+        expect(console.page).to_have_url(f"{console.url}#/{route}")
+    expect(console.field("User name")).to_be_focused()
 
 
 @pytest.mark.slow

@@ -12,7 +12,10 @@ def test_target_and_rule_added_in_the_console_deliver_events(server, console):
         console.goto("/settings/events")
         console.click("Add target")
         console.fill("Name", receiver.name)
-        console.fill("endpoint", receiver.url)
+        console.fill("Endpoint", receiver.url)
+        expect(console.field("When the queue is full").locator(":checked")).to_have_text("Default (drop)")
+        expect(console.dialog).not_to_contain_text("queue_dir")
+        console.audit("event-target")
         console.submit("Save")
         expect(console.row(receiver.arn)).to_contain_text("Online")
 

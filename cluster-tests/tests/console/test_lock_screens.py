@@ -1,5 +1,7 @@
 """Object lock in the browser. Effects are checked through S3."""
 
+import datetime
+
 from playwright.sync_api import expect
 
 from harness.object_lock import assert_protected, put_version
@@ -32,6 +34,13 @@ def test_locked_bucket_is_created_and_its_versions_are_protected(server, console
 
     console.click("Change retention")
     console.field("Retention mode").select_option("COMPLIANCE")
+    console.fill("Retention period", "100")
+    console.field("Period unit").select_option("Years")
+    expect(console.dialog.get_by_role("status").first).to_contain_text(str(datetime.date.today().year + 100))
+    expect(console.dialog.get_by_role("button", name="Save retention")).to_be_disabled()
+    console.field("Period unit").select_option("Days")
+    console.fill("Type compliance to confirm", "compliance")
+    console.audit("compliance-retention")
     console.click("Save retention")
     expect(console.dialog.get_by_role("alert")).to_contain_text("protected by object lock")
     console.click("Bypass governance", "checkbox")

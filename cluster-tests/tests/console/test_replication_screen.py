@@ -1,10 +1,13 @@
 """The replication tab of a bucket. Effects are checked through S3."""
 
+import json
+
 import pytest
 from playwright.sync_api import expect
 
-from harness import PASSWORD, USER, Server, assert_error
+from harness import PASSWORD, SECRET, USER, Server, assert_error
 from harness.browser import run_shell
+from harness.iam import new_user
 from harness.object_lock import put_version
 from harness.replication import Sites, wait_equal, wait_idle
 from harness.s3 import versioned_bucket
@@ -27,6 +30,7 @@ def test_rule_is_added_resynced_and_removed(server, target, console):
         console.fill(label, value)
     console.click("Save rule")
     console.expect_text("cannot be its own replication target")
+    expect(console.dialog.get_by_role("alert")).to_be_in_viewport(ratio=1)
     console.fill("Server URL", target.endpoint)
     console.fill("Target bucket", replica)
     console.audit("bucket-replication-rule")
@@ -37,6 +41,20 @@ def test_rule_is_added_resynced_and_removed(server, target, console):
     wait_idle(server, bucket)
     console.expect_text("Completed: 1 examined, 1 replicated")
     console.audit("bucket-replication")
+
+    user, _ = new_user(target, "consoleAdmin")
+    console.click("Edit target")
+    expect(console.field("Server URL")).to_have_value(target.endpoint)
+    console.fill("Access key", user)
+    console.fill("Secret key", SECRET)
+    console.audit("bucket-replication-target")
+    console.submit("Save target")
+    listed = server.signed_request("GET", "/minio/admin/v3/list-remote-targets", query=f"bucket={bucket}")[2]
+    assert [entry["credentials"]["accessKey"] for entry in json.loads(listed)] == [user]
+    console.goto(f"/objects?bucket={bucket}&key=logs/a")
+    expect(console.page.locator(".path-bar")).to_contain_text("Replicated")
+    console.expect_text("ReplicationCompleted")
+    console.page.go_back()
 
     remote.delete_object(**{**version, "Bucket": replica})
     console.click("Resync")
