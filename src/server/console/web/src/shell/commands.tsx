@@ -1,6 +1,6 @@
 /** The entries of the command palette. */
 import { Database, Folder, type LucideIcon, Plus, Settings, SunMoon, User } from "lucide-preact";
-import type { ComponentType } from "preact";
+import type { VNode } from "preact";
 import { allowedDestinations, allowedTabs, type Tab, TABS } from "../navigation";
 import { href, navigate, route } from "../router";
 import { CreateBucketDialog } from "../screens/home/create-bucket";
@@ -43,7 +43,7 @@ function actionCommands(): Command[] {
     icon: Plus,
     run,
   });
-  const dialog = (load: () => Promise<ComponentType>) => () =>
+  const dialog = (load: () => Promise<(props: {}) => VNode>) => () =>
     load().then((Dialog) => openDialog(<Dialog />), showError);
   const identity = () => import("../screens/identity");
   return [

@@ -17,7 +17,7 @@ interface FieldProps<T> {
 /** Holds the text fields of a form. `bind(name)` returns the props for one of them. */
 export function useFields<Name extends string>(initial: Record<Name, string>) {
   const [values, setValues] = useState(initial);
-  const bind = (name: Name) => ({
+  const bind = (name: Name): Omit<FieldProps<string>, "label"> => ({
     value: values[name],
     onChange: (value: string) => setValues((old) => ({ ...old, [name]: value })),
   });
