@@ -75,14 +75,19 @@ fn stored_etags(handler: &S3Handler, object_ref: ObjectRef<'_>, etags: &EtagMatc
     }
 }
 
-/// Converts `If-Match` and `If-None-Match` to the store's preconditions.
+/// Converts the conditional headers of a write to the store's preconditions.
 pub(crate) fn preconditions(
     handler: &S3Handler,
     object_ref: ObjectRef<'_>,
     conditions: &WriteConditions,
 ) -> Result<Preconditions, S3Error> {
     match (&conditions.if_match, &conditions.if_none_match) {
-        (None, None) => Ok(Preconditions::Unconditional),
+        (None, None) => Ok(conditions
+            .if_modified_at
+            .map_or(Preconditions::Unconditional, Preconditions::IfModifiedAt)),
+        _ if conditions.if_modified_at.is_some() => Err(S3Error::not_implemented(
+            "x-sarsen-if-modified-at together with a condition on the ETag",
+        )),
         (Some(etags), None) => Ok(Preconditions::IfMatch(stored_etags(
             handler, object_ref, etags,
         ))),

@@ -5,7 +5,12 @@ use types::Timestamp;
 
 use crate::error::{ErrorCode, S3Error};
 use crate::header_value::{header_text, non_empty_header};
-use crate::time::{parse_http_date, parse_http_date_saturating};
+use crate::time::{parse_http_date, parse_http_date_saturating, parse_iso8601};
+
+/// The header of [`WriteConditions::if_modified_at`], with a time as listings show it.
+pub const IF_MODIFIED_AT: &str = "x-sarsen-if-modified-at";
+/// The header of [`WriteConditions::if_versioned`], with any value.
+pub const IF_VERSIONED: &str = "x-sarsen-if-versioned";
 
 /// A list of unquoted ETags, or `*`. Weak ETags compare like strong ones, since S3 issues only
 /// strong ones.
@@ -173,22 +178,35 @@ pub struct WriteConditions {
     pub if_match: Option<EtagMatch>,
     /// `If-None-Match`: the current version must have none of these ETags, or for `*` not exist.
     pub if_none_match: Option<EtagMatch>,
+    /// An extension: the current version must be an object with exactly this modification time.
+    pub if_modified_at: Option<Timestamp>,
+    /// An extension: versioning must be enabled for the key, so that no version is replaced.
+    pub if_versioned: bool,
 }
 
 impl WriteConditions {
     pub(crate) fn from_headers(headers: &HeaderMap) -> Result<Self, S3Error> {
+        let parse_time = |text: String| {
+            parse_iso8601(&text).ok_or_else(|| {
+                S3Error::invalid_request(format!("{IF_MODIFIED_AT} must be an ISO 8601 time."))
+            })
+        };
         Ok(Self {
             if_match: EtagMatch::from_header(headers, "if-match")?,
             if_none_match: EtagMatch::from_header(headers, "if-none-match")?,
+            if_modified_at: header_text(headers, IF_MODIFIED_AT)?
+                .map(parse_time)
+                .transpose()?,
+            if_versioned: headers.contains_key(IF_VERSIONED),
         })
     }
 
     /// Returns whether the write is unconditional.
     pub fn is_empty(&self) -> bool {
-        self.if_match.is_none() && self.if_none_match.is_none()
+        *self == Self::default()
     }
 
-    /// Evaluates the conditions against the current unquoted ETag, which is `None` if the key is
+    /// Evaluates the ETag conditions against the current unquoted ETag, which is `None` if the key is
     /// missing or has a delete marker.
     ///
     /// # Errors
@@ -293,12 +311,12 @@ mod tests {
     #[test]
     fn write_conditions_check_current_version() {
         let absent = WriteConditions {
-            if_match: None,
             if_none_match: tags("*"),
+            ..WriteConditions::default()
         };
         let expected = WriteConditions {
             if_match: tags("\"aa\""),
-            if_none_match: None,
+            ..WriteConditions::default()
         };
         let code = |c: &WriteConditions, now| c.check(now).map_err(|error| error.code);
         assert_eq!(

@@ -215,6 +215,18 @@ impl Op {
         )
     }
 
+    /// Returns the conditions of a write or deletion of an object.
+    pub fn write_conditions(&self) -> Option<&WriteConditions> {
+        match self {
+            Self::PutObject(op) => Some(&op.conditions),
+            Self::CopyObject(op) => Some(&op.conditions),
+            Self::DeleteObject(op) => Some(&op.conditions),
+            Self::CreateMultipartUpload(op) => Some(&op.conditions),
+            Self::CompleteMultipartUpload(op) => Some(&op.conditions),
+            _ => None,
+        }
+    }
+
     /// Returns the target version, if the request specifies one.
     pub fn version(&self) -> Option<VersionId> {
         match self {

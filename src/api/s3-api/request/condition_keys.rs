@@ -79,12 +79,7 @@ fn describe_preconditions(context: &mut ConditionValues, op: &Op) {
     let (read, write) = match op {
         Op::GetObject(op) | Op::HeadObject(op) => (Some(&op.conditions), None),
         Op::GetObjectAttributes(op) => (Some(&op.conditions), None),
-        Op::PutObject(op) => (None, Some(&op.conditions)),
-        Op::CopyObject(op) => (None, Some(&op.conditions)),
-        Op::DeleteObject(op) => (None, Some(&op.conditions)),
-        Op::CreateMultipartUpload(op) => (None, Some(&op.conditions)),
-        Op::CompleteMultipartUpload(op) => (None, Some(&op.conditions)),
-        _ => return,
+        _ => (None, op.write_conditions()),
     };
     if let Some(read) = read {
         set_etags(context, "s3:if-match", read.if_match.as_ref());

@@ -31,6 +31,7 @@ pub(super) fn check_change(
     is_foreign: bool,
 ) -> Result<(), S3Error> {
     check_writable(state, ctx.identity(), is_foreign)?;
+    check_versioned(state, op)?;
     // An earlier record of a migration, put back, would let the next pass delete moved objects.
     if op
         .bucket()
@@ -39,6 +40,27 @@ pub(super) fn check_change(
         ctx.authorize(state, Action::ImportIAM, Resource::Service)?;
     }
     Ok(())
+}
+
+/// Enforces `x-sarsen-if-versioned`. The write takes its versioning from the same state, and the
+/// leaseholder never lowers that.
+fn check_versioned(state: &State, op: &Op) -> Result<(), S3Error> {
+    let is_required = op
+        .write_conditions()
+        .is_some_and(|conditions| conditions.if_versioned);
+    let Some((name, key)) = op.bucket().zip(op.key()).filter(|_| is_required) else {
+        return Ok(());
+    };
+    let bucket = state
+        .buckets
+        .get(name.as_str())
+        .ok_or(ErrorCode::NoSuchBucket)?;
+    if bucket.versioning == Versioning::Enabled && !bucket.is_excluded_from_versioning(key.as_str())
+    {
+        return Ok(());
+    }
+    let message = "The request requires versioning, which is not enabled for this key.";
+    Err(S3Error::new(ErrorCode::InvalidBucketState, message))
 }
 
 /// Rejects a change to a standby site, unless its primary sends it or root repairs a version.

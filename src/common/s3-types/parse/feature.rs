@@ -5,6 +5,7 @@
 use http::HeaderMap;
 
 use crate::checksum::ChecksumAlgorithm;
+use crate::condition::{IF_MODIFIED_AT, IF_VERSIONED};
 use crate::error::S3Error;
 use crate::header_value::{length_header, non_empty_header};
 use crate::object_lock::{BUCKET_LOCK_ENABLED, LOCK_HEADERS};
@@ -77,7 +78,7 @@ impl Feature {
             let value = String::from_utf8_lossy(value.as_bytes());
             let is_unsupported = match name.as_str() {
                 name if is_foreign && FOREIGN_HEADERS.contains(&name) => false,
-                "if-match" | "if-none-match" if is_foreign => true,
+                "if-match" | "if-none-match" | IF_MODIFIED_AT | IF_VERSIONED if is_foreign => true,
                 name if is_foreign && name.contains("-encryption-customer-") => true,
                 name => !value.is_empty() && is_unsupported_header(head, op, name, &value),
             };
@@ -121,6 +122,7 @@ fn is_unsupported_header(head: &RequestHead<'_>, op: &Op, name: &str, value: &st
         "x-amz-optional-object-attributes" => value != "RestoreStatus",
         _ if head.method.is_safe() => false,
         "if-match" | "if-none-match" => !accepts_etag_conditions(op),
+        IF_MODIFIED_AT | IF_VERSIONED => op.write_conditions().is_none(),
         "if-modified-since" | "if-unmodified-since" | "x-amz-object-if-match" => true,
         // A fragment must not replace the whole object (RFC 9110, 14.5).
         "content-range" => matches!(op, Op::PutObject(_)) && !covers_body(head.headers, value),

@@ -79,6 +79,7 @@ convert_oneof!(Preconditions => pb::Preconditions, pb::preconditions::Kind {
     Unconditional => Unconditional(Empty {}),
     IfMatch(pattern) => IfMatch(pattern),
     IfNoneMatch(pattern) => IfNoneMatch(pattern),
+    IfModifiedAt(time) => IfModifiedAt(time),
     Foreign(version) => Foreign(version),
     ForeignRemoval(removal) => ForeignRemoval(removal),
 });

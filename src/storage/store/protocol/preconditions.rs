@@ -1,6 +1,6 @@
 //! Preconditions of conditional writes, as plain data that can be forwarded to the leaseholder.
 
-use types::{ForeignOrigin, RecordHeader, RecordKind};
+use types::{ForeignOrigin, RecordHeader, RecordKind, Timestamp};
 
 use crate::error::Error;
 use crate::protocol::foreign::{ForeignRemoval, ForeignVersion};
@@ -36,6 +36,9 @@ pub enum Preconditions {
     IfMatch(EtagPattern),
     /// `If-None-Match`: the object does not exist, or its ETag does not match.
     IfNoneMatch(EtagPattern),
+    /// The object exists and has this modification time. Unlike an ETag, that changes when the same
+    /// data is written again.
+    IfModifiedAt(Timestamp),
     /// This version does not exist yet. The new object or delete marker takes its identity.
     Foreign(ForeignVersion),
     /// The version to delete is the one that another deployment has removed.
@@ -48,13 +51,19 @@ impl Preconditions {
         match self {
             Self::Foreign(version) => Some(version.origin),
             Self::ForeignRemoval(removal) => Some(removal.origin),
-            Self::Unconditional | Self::IfMatch(_) | Self::IfNoneMatch(_) => None,
+            Self::Unconditional
+            | Self::IfMatch(_)
+            | Self::IfNoneMatch(_)
+            | Self::IfModifiedAt(_) => None,
         }
     }
 
     /// Returns whether the condition depends on the current version.
     pub(crate) fn tests_current_version(&self) -> bool {
-        matches!(self, Self::IfMatch(_) | Self::IfNoneMatch(_))
+        matches!(
+            self,
+            Self::IfMatch(_) | Self::IfNoneMatch(_) | Self::IfModifiedAt(_)
+        )
     }
 
     /// Evaluates the condition against the current version. A delete marker counts as absent.
@@ -71,6 +80,7 @@ impl Preconditions {
             (Self::IfMatch(_), None) => Err(Error::NoSuchKey),
             (Self::IfMatch(etags), Some(header)) if etags.matches(header) => Ok(()),
             (Self::IfNoneMatch(etags), Some(header)) if !etags.matches(header) => Ok(()),
+            (Self::IfModifiedAt(time), Some(header)) if header.modified == *time => Ok(()),
             _ => Err(Error::PreconditionFailed),
         }
     }

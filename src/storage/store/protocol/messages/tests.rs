@@ -64,6 +64,8 @@ fn arb_preconditions() -> impl Strategy<Value = Preconditions> {
         )),
         tags.clone().prop_map(Preconditions::IfMatch),
         tags.prop_map(Preconditions::IfNoneMatch),
+        any::<u32>()
+            .prop_map(|ms| Preconditions::IfModifiedAt(types::Timestamp::from_millis(ms.into()))),
     ]
 }
 
