@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use types::BucketId;
 
 use crate::buckets::{BucketSetting, Encryption, Versioning};
+use crate::bulk_jobs::BulkChange;
 use crate::command_error::CommandError;
 use crate::credential::Credential;
 use crate::format_level::LeveledCommand;
@@ -198,6 +199,15 @@ pub enum Command {
     Sites(SiteChange),
     /// Changes a control or checkpoint of background jobs.
     Jobs(JobsChange),
+    /// Creates or changes a bulk job.
+    BulkJob {
+        /// The job's random ID.
+        id: u64,
+        /// The change.
+        change: Box<BulkChange>,
+        /// The current time, in Unix milliseconds.
+        now_ms: u64,
+    },
     /// Records a node's progress with its setup file.
     RecordSetup {
         /// The node.
@@ -284,6 +294,7 @@ impl Command {
             | Self::SetRollouts(_)
             | Self::Sites(_)
             | Self::Jobs(_)
+            | Self::BulkJob { .. }
             | Self::RecordSetup { .. }
             | Self::SetRateLimit { .. }
             | Self::RaiseFormatLevel { .. }
@@ -321,6 +332,7 @@ impl Command {
             Self::BeginDeleteBucket { .. } | Self::EndDeleteBucket { .. } => true,
             // These add a bounded amount per bucket, and a full state must not stop a failover.
             Self::Sites(_) => true,
+            Self::BulkJob { change, .. } => **change == BulkChange::Cancel,
             Self::SetBucketTags { tags, .. } => tags.is_empty(),
             Self::SetBucketPolicy { policy, .. } => policy.is_none(),
             Self::SetBucketEncryption { encryption, .. } => encryption.is_none(),

@@ -114,6 +114,7 @@ impl Command {
             | Self::SetRollouts(_)
             | Self::Sites(_)
             | Self::Jobs(_)
+            | Self::BulkJob { .. }
             | Self::RecordSetup { .. }
             | Self::SetRateLimit { .. }
             | Self::RaiseFormatLevel { .. } => FormatLevel::BASELINE,

@@ -189,6 +189,15 @@ fn job_commands_apply_without_losing_a_field() {
 }
 
 #[test]
+fn bulk_job_commands_apply_without_losing_a_field() {
+    let state = apply_commands(1000, include_str!("golden/level-8/bulk-jobs.jsonl"));
+    let expected = r#"{"request":{"continueOnError":true},"bucket_ids":[null,null],
+        "caller":{"session_token":""},"is_orphaned":false,"state":"stopped",
+        "progress":{"after":"a/k"},"attempt":1,"started_ms":3,"updated_ms":6}"#;
+    assert_preserves(&state.bulk_jobs[&0], expected);
+}
+
+#[test]
 fn setup_commands_apply_without_losing_a_field() {
     let state = apply_commands(1000, include_str!("golden/level-8/setup.jsonl"));
     let expected = r#"{"applied":"ab","started":"ab","handled":{"1":"ab","2":"ab"}}"#;

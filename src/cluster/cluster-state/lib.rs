@@ -39,6 +39,7 @@
 mod backup;
 mod buckets;
 mod built_in_keys;
+mod bulk_jobs;
 mod clock;
 mod codec;
 mod command;
@@ -90,6 +91,7 @@ mod voters;
 pub use backup::{Backup, BackupError};
 pub use buckets::{Bucket, BucketSetting, Encryption, Versioning};
 pub use built_in_keys::{KeyMaterial, KeyVersions};
+pub use bulk_jobs::{BulkChange, BulkJob, BulkJobs, JobCaller};
 pub use clock::{CLOCK_SKEW_MAX, ClusterTime, WallClock, system_clock};
 pub use command::{Command, LeaseGrant, PoolChange};
 pub use command_error::CommandError;

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use types::{Epoch, Slot};
 
 use crate::buckets::Bucket;
+use crate::bulk_jobs::BulkJobs;
 use crate::command::{Command, LeaseGrant, PoolChange};
 use crate::command_error::CommandError;
 use crate::credential::Credential;
@@ -153,6 +154,9 @@ pub struct State {
     /// The controls and checkpoints of background jobs.
     #[serde(default, skip_serializing_if = "Jobs::is_initial")]
     pub jobs: Shared<Jobs>,
+    /// The running and recent bulk jobs.
+    #[serde(default, skip_serializing_if = "BulkJobs::is_empty")]
+    pub bulk_jobs: Shared<BulkJobs>,
     /// Which setup files have been applied.
     #[serde(default, skip_serializing_if = "SetupRecord::is_initial")]
     pub setup: Shared<SetupRecord>,
@@ -232,6 +236,9 @@ impl State {
             Command::SetRollouts(next) => self.set_rollouts(next)?,
             Command::Sites(change) => self.apply_site_change(change)?,
             Command::Jobs(change) => self.jobs.make_mut().apply(change),
+            Command::BulkJob { id, change, now_ms } => {
+                self.change_bulk_job(*id, change, *now_ms)?
+            }
             Command::RecordSetup {
                 node,
                 digest,
@@ -316,7 +323,11 @@ impl State {
             return Err(CommandError::NameUsedByRoot);
         }
         let identities = self.identities.make_mut();
-        identities.apply(change, epoch.as_u64(), now_ms)
+        identities.apply(change, epoch.as_u64(), now_ms)?;
+        if let IdentityChange::RemoveUser { name } = change {
+            self.orphan_bulk_jobs(name);
+        }
+        Ok(())
     }
 
     fn apply_pool_change(&mut self, epoch: Epoch, change: &PoolChange) -> Result<(), CommandError> {
