@@ -95,6 +95,8 @@ pub struct TransportOptions {
     pub responder: Responder,
     /// Replaces the network. Each request gets its own connection, without TLS.
     pub in_memory: Option<InMemoryConnector>,
+    /// Replaces the system clock in the signatures of requests.
+    pub clock: Option<Arc<dyn Fn() -> Timestamp + Send + Sync>>,
 }
 
 /// A response whose body has not been read yet.
@@ -662,7 +664,10 @@ impl S3Client {
                 request.query.as_str(),
                 &mut headers,
                 payload,
-                now(),
+                self.transport
+                    .clock
+                    .as_ref()
+                    .map_or_else(now, |clock| clock()),
             );
         });
         headers.insert(

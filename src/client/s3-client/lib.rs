@@ -50,6 +50,6 @@ pub use sse::{SseMode, SseRules};
 pub use tls::{TlsVerification, tls_config};
 pub use version::{
     ChangeTimes, ForeignPart, ForeignVersion, NULL_VERSION, RemoteKey, VersionAttributes,
-    VersionEncryption, decode_metadata, is_metadata_header, tagging_header,
+    VersionEncryption, decode_metadata, is_metadata_header, set_header, tagging_header,
 };
 pub use write::{ReadRange, Written};

@@ -31,7 +31,9 @@ pub struct ListQuery {
     /// Whether keys are grouped into common prefixes at `/`.
     pub is_delimited: bool,
     pub(crate) with_metadata: bool,
-    pub(crate) page_len: Option<u32>,
+    /// The most entries in a page, instead of the server's default.
+    pub page_len: Option<u32>,
+    start_after: String,
     /// The continuation token or key marker, and the version or upload ID marker.
     pub(crate) markers: (String, String),
 }
@@ -67,8 +69,19 @@ impl ListQuery {
             is_delimited: false,
             with_metadata: false,
             page_len: None,
+            start_after: String::new(),
             markers: Default::default(),
         }
+    }
+
+    /// Starts after a key, or after one of its versions or uploads if `id` is not empty.
+    #[must_use]
+    pub fn start_after(mut self, key: &str, id: &str) -> Self {
+        match self.kind {
+            ListKind::Objects => key.clone_into(&mut self.start_after),
+            _ => self.markers = (key.to_owned(), id.to_owned()),
+        }
+        self
     }
 
     /// Returns the query parameters, which are not percent-encoded yet.
@@ -86,7 +99,11 @@ impl ListQuery {
         parameters.extend(self.is_delimited.then_some(("delimiter", "/")));
         parameters.extend(self.with_metadata.then_some(("metadata", "true")));
         // AWS rejects empty markers.
-        let markers = [(marker, &*self.markers.0), (id_marker, &*self.markers.1)];
+        let markers = [
+            (marker, &*self.markers.0),
+            (id_marker, &*self.markers.1),
+            ("start-after", &*self.start_after),
+        ];
         parameters.extend(markers.into_iter().filter(|(_, value)| !value.is_empty()));
         parameters
     }

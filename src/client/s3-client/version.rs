@@ -34,7 +34,7 @@ pub struct RemoteKey<'a> {
 
 impl RemoteKey<'_> {
     /// Builds a request for a version, or for the key if `id` is `None`.
-    pub(crate) fn request(self, method: Method, id: Option<&str>) -> ApiRequest {
+    pub fn request(self, method: Method, id: Option<&str>) -> ApiRequest {
         let mut request = ApiRequest::new(method, self.bucket, self.key);
         request.response_len_max = MAX_XML_LEN;
         match id {
@@ -205,11 +205,11 @@ impl VersionAttributes {
 }
 
 /// Sets a header. `name` must be a valid lowercase header name.
-pub(crate) fn set_header(
-    headers: &mut HeaderMap,
-    name: &'static str,
-    value: &str,
-) -> Result<(), Error> {
+///
+/// # Errors
+///
+/// [`Error::Config`] if `value` is not a valid header value.
+pub fn set_header(headers: &mut HeaderMap, name: &'static str, value: &str) -> Result<(), Error> {
     let invalid = |_| Error::Config(format!("`{value}` is not a valid value of {name}"));
     let value = HeaderValue::from_str(value).map_err(invalid)?;
     headers.insert(HeaderName::from_static(name), value);
