@@ -55,7 +55,14 @@ def test_links_grant_only_their_target(server):
                 assert_error("AccessDenied", getattr(holder, method), Bucket=bucket, **parameters)
         shared = admin_request(server, "GET", "share-links/self", **link)
         assert f"{remote}/{shared['key']}" == args[0] and "owner" not in shared
-        for route in "GET whoami", "GET accountinfo", "GET share-links", "POST share-links", "POST access/explain":
+        for route in (
+            "GET whoami",
+            "GET accountinfo",
+            "GET share-links",
+            "POST share-links",
+            "POST access/explain",
+            "POST bulk-jobs",
+        ):
             admin_request(server, *route.split(), code=403, **link)
 
 

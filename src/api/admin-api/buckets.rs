@@ -1,5 +1,6 @@
 //! Export and import of bucket configuration in MinIO's archive format, with one folder per bucket.
 
+pub(crate) mod bulk_jobs;
 pub(crate) mod quota;
 pub(crate) mod remote_targets;
 

@@ -12,9 +12,10 @@ use auth::{
     AccessKey, Action, ConditionValues, Identity, Permit, Resource, Salt, SecretKey,
     decrypt_payload, encrypt_payload, normalize_name,
 };
+use bulk::BulkService;
 use bytes::Bytes;
 use cluster_state::{ClusterState, Command, IdentityChange, IndexKey, ServiceAccount, State};
-use iam::{RequestContext, RequestedChanges};
+use iam::{ClientConnection, RequestContext, RequestedChanges};
 use kms::Keyring;
 use notify::Notifier;
 use replication::Replicator;
@@ -47,12 +48,16 @@ pub struct AdminContext {
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) replicator: Arc<Replicator>,
     pub(crate) notifier: Arc<Notifier>,
+    pub(crate) bulk: Arc<BulkService>,
+    pub(crate) client: ClientConnection,
     /// The connection that resources are charged to.
     pub connection: Arc<Connection>,
     /// The LDAP identity provider, if any.
     pub ldap: Option<Arc<LdapProvider>>,
     /// The caller's secret key, which encrypts sensitive request and response bodies.
     pub(crate) secret: SecretKey,
+    /// The token of the caller's session, or empty.
+    pub(crate) session_token: String,
     /// Whether the console gateway built the request. Its bodies are then not encrypted.
     pub(crate) is_console: bool,
     /// The request body.

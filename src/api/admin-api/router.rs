@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak};
 use admin_types::error::ErrorResponse;
 use admission::{Connection, Resource};
 use auth::{Action, Endpoint, Identity, PayloadHash, Permit, RequestView, VerifiedSignature};
+use bulk::BulkService;
 use bytes::Bytes;
 use cluster_state::ClusterState;
 use futures_util::future::{BoxFuture, OptionFuture};
@@ -63,6 +64,8 @@ pub struct AdminHandler {
     pub replicator: Arc<Replicator>,
     /// The notification targets.
     pub notifier: Arc<Notifier>,
+    /// Computes the previews of bulk jobs.
+    pub bulk: Arc<BulkService>,
     /// The LDAP identity provider, if any.
     pub ldap: Option<Arc<LdapProvider>>,
 }
@@ -158,6 +161,11 @@ impl AdminHandler {
             deployment: Arc::clone(&self.deployment),
             replicator: Arc::clone(&self.replicator),
             notifier: Arc::clone(&self.notifier),
+            bulk: Arc::clone(&self.bulk),
+            client: caller,
+            session_token: session_token(parts, &identified)
+                .unwrap_or_default()
+                .to_owned(),
             ldap: self.ldap.clone(),
             keyring: Arc::clone(&self.keyring),
             connection: Arc::clone(connection),
@@ -243,6 +251,11 @@ impl AdminHandler {
             .authenticate(&view, &domains, Endpoint::s3(None), now);
         identified.await?.require_sigv4()
     }
+}
+
+fn session_token<'a>(parts: &'a Parts, identified: &AuthenticatedRequest) -> Option<&'a str> {
+    identified.identity.session()?;
+    parts.headers.get("x-amz-security-token")?.to_str().ok()
 }
 
 /// Returns the part of a path that names the route.
@@ -447,6 +460,7 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
             service_accounts::list_ldap(&user, key_types, &ctx).await
         }
         Op::Access(op) => op.handle(&ctx).await,
+        Op::Bulk(op) => op.handle(&ctx).await,
         Op::Links(op) => op.handle(&ctx).await,
         Op::Replication(op) => op.handle(&ctx).await,
         Op::Standby(op) => op.handle(&ctx).await,

@@ -34,11 +34,13 @@ pub enum JobKind {
     ReplicationScan,
     /// Moves objects between pools, also for a decommission.
     Rebalance,
+    /// Users' restores, and their deletions, copies and moves of many objects.
+    Bulk,
 }
 
 impl JobKind {
     /// All kinds, in the order of their declaration.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 10] = [
         Self::Heal,
         Self::HealQueue,
         Self::ManualHeal,
@@ -48,6 +50,7 @@ impl JobKind {
         Self::Rewrap,
         Self::ReplicationScan,
         Self::Rebalance,
+        Self::Bulk,
     ];
 
     /// Returns the name in documents, commands, logs and metrics.
@@ -62,6 +65,7 @@ impl JobKind {
             Self::Rewrap => "rewrap",
             Self::ReplicationScan => "replication-scan",
             Self::Rebalance => "rebalance",
+            Self::Bulk => "bulk",
         }
     }
 }
@@ -143,7 +147,7 @@ pub enum ControlChange {
     },
     /// Sets [`JobControls::budget`].
     Budget {
-        /// From 1 to 900, or `None` for the default.
+        /// From 1 to 1,000, or `None` for the default.
         percent: Option<u32>,
     },
 }

@@ -82,6 +82,15 @@ pub struct Caller {
     pub is_tls13: bool,
 }
 
+impl Caller {
+    /// A client in this process.
+    pub const LOCAL: Self = Self {
+        address: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0),
+        scheme: Scheme::Http,
+        is_tls13: false,
+    };
+}
+
 /// The scheme of a client connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {
@@ -281,13 +290,8 @@ impl<S: Service> HttpServer<S> {
     }
 
     /// Returns an HTTP connection that uses no socket, for a client in this process.
-    pub fn connect_in_memory(self) -> DuplexStream {
+    pub fn connect_in_memory(self, caller: Caller) -> DuplexStream {
         let (client, stream) = duplex(BUFFER_LEN_MAX);
-        let caller = Caller {
-            address: (Ipv4Addr::LOCALHOST, 0).into(),
-            scheme: Scheme::Http,
-            is_tls13: false,
-        };
         tokio::spawn(async move {
             let (_never_stop, stop) = watch::channel(false);
             let admission_entry = Connection::open(&self.metrics.admission, caller.address.ip());

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use admin_types::events::TargetStatus;
-use admin_types::jobs::JobState;
+use admin_types::jobs::{JobKind, JobState};
 use futures_util::future::BoxFuture;
 use membership::NodeHealStatus;
 use replication::TargetReport;
@@ -177,6 +177,8 @@ impl LocalNode {
     fn job_facts(&self) -> BTreeMap<String, JobFacts> {
         let kinds = self.jobs.report(&|_| None).into_iter();
         kinds
+            // A user's rate limit or large objects must not make the cluster unhealthy.
+            .filter(|status| status.kind != JobKind::Bulk)
             .filter_map(|mut status| {
                 let jobs = &mut status.jobs;
                 jobs.retain(|job| job.has_work && job.state != JobState::Paused);

@@ -8,13 +8,13 @@ use std::time::Duration;
 use admin_api::{
     IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StreamRequest, StsHandler,
 };
-use cluster_state::{ClusterState, Credential};
+use bulk::BulkService;
+use cluster_state::{ClusterState, Credential, JobCaller};
 use futures_util::future::join_all;
 use kms::Keyring;
 use maintenance::{Maintenance, MaintenanceConfigWatch};
 use membership::NodeDriveStatus;
 use s3_api::Quotas;
-use s3_client::InMemoryConnector;
 use server_admin::admin_backend::ClusterAdmin;
 use server_admin::operator::NodeAdminServer;
 use server_admin::setup_file;
@@ -29,7 +29,7 @@ use server_host::shutdown::{ServiceControl, StopSignals, hangups};
 use server_host::{interfaces, keep_blocking_thread_alive, memory_max, raise_file_limit};
 use server_http::cors::Cors;
 use server_http::counters::Metrics;
-use server_http::listen::{AlpnHandler, HttpServer, Service};
+use server_http::listen::{AlpnHandler, Caller, HttpServer, Scheme, Service};
 use server_http::tls::Certificates;
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::cluster::initial_buckets::{create_initial_buckets, watch_bucket_directories};
@@ -62,6 +62,7 @@ use server_telemetry::logging;
 use server_telemetry::request_log::{AuthFailures, RequestLogger};
 use server_telemetry::router::Router;
 use server_telemetry::startup_gate::StartupGate;
+use tokio::io::DuplexStream;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -165,6 +166,9 @@ fn adopt_release(config: &Config, process: &Process, trigger: AdoptionTrigger) -
     is_adopted
 }
 
+/// Opens a connection to the S3 port on behalf of a caller, without a socket.
+type InMemoryConnector = Arc<dyn Fn(Caller) -> DuplexStream + Send + Sync>;
+
 /// The listening ports, and the handlers that receive the running node at the end of startup.
 struct Ports<S> {
     certificates: Option<Arc<Certificates>>,
@@ -231,7 +235,7 @@ impl<S: Service> Ports<S> {
             startup_gate,
             console,
             website,
-            in_memory: Arc::new(move || local.clone().connect_in_memory()),
+            in_memory: Arc::new(move |caller| local.clone().connect_in_memory(caller)),
             stop_tx,
             serving,
         })
@@ -284,7 +288,9 @@ async fn run(
     let backend = ClusterAdmin::new(&config, &node, &updater, started.cluster_handle.as_ref());
     let backend = Arc::new(backend);
     background.tasks.spawn(Arc::clone(&backend).run_advisor());
+    let bulk = bulk_service(&node, Arc::clone(&ports.in_memory));
     let api = ApiBuilder {
+        bulk: Arc::clone(&bulk),
         node: Arc::clone(&node),
         backend,
         metrics: Arc::clone(&ports.metrics),
@@ -305,7 +311,9 @@ async fn run(
         .open(&config, &node.cluster_state, &ports.metrics, &service);
     let service = ports.console.open(&config, &node, ports.metrics, service);
     ports.startup_gate.open(service);
-    let setup = setup_file::run(&config, &node, ports.in_memory);
+    background.tasks.spawn(bulk.run());
+    let connect = ports.in_memory;
+    let setup = setup_file::run(&config, &node, Arc::new(move || connect(Caller::LOCAL)));
     background.tasks.spawn(setup);
     let generated_root = started.generated_root.take();
     let console = ports.console.addresses;
@@ -499,6 +507,24 @@ fn build_node(
     node
 }
 
+fn bulk_service(node: &LocalNode, connect: InMemoryConnector) -> Arc<BulkService> {
+    Arc::new(BulkService {
+        cluster_state: Arc::clone(&node.cluster_state),
+        runner: Arc::clone(&node.jobs),
+        connector: Arc::new(move |caller: &JobCaller| {
+            connect(Caller {
+                address: (caller.address, 0).into(),
+                scheme: if caller.is_secure {
+                    Scheme::Https
+                } else {
+                    Scheme::Http
+                },
+                is_tls13: caller.is_tls13,
+            })
+        }),
+    })
+}
+
 async fn leave_cluster(cluster_handle: Option<&ClusterHandle>, node: &LocalNode, config: &Config) {
     if let Some(cluster_handle) = cluster_handle {
         cluster_handle.hand_over_leases().await;
@@ -560,6 +586,7 @@ type ApiStack = Cors<AdminRouter<Router<LocalNode, S3Service>>>;
 struct ApiBuilder {
     node: Arc<LocalNode>,
     backend: Arc<ClusterAdmin>,
+    bulk: Arc<BulkService>,
     metrics: Arc<Metrics>,
     /// The number of concurrent S3 requests, unless a setting limits them.
     default_slots: usize,
@@ -571,6 +598,7 @@ impl ApiBuilder {
         let mut tasks = JoinSet::new();
         let ldap = start_ldap(&config.identity, &node.cluster_state, &mut tasks);
         let admin = admin_api::AdminHandler {
+            bulk: Arc::clone(&self.bulk),
             iam: Arc::clone(&node.iam),
             cluster_state: Arc::clone(&node.cluster_state),
             deployment: Arc::<ClusterAdmin>::clone(&self.backend),

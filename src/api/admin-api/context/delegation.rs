@@ -13,7 +13,7 @@ use crate::context::AdminContext;
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct CredentialLimits {
     /// Whether it has a session policy or service account policy.
-    has_policy: bool,
+    pub(crate) has_policy: bool,
     expires_ms: Option<u64>,
 }
 

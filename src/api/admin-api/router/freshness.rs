@@ -43,6 +43,8 @@ fn works_without_quorum(parts: &Parts) -> bool {
             "access/hints",
             "accountinfo",
             "advisor",
+            "bulk-jobs",
+            "bulk-jobs/status",
             "datausageinfo",
             "events/status",
             "fault-tolerance",

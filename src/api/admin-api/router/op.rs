@@ -9,6 +9,7 @@ use kms::Keyring;
 use s3_types::{ErrorCode, Query, S3Error};
 use types::BucketName;
 
+use crate::buckets::bulk_jobs::BulkOp;
 use crate::buckets::remote_targets::ReplicationOp;
 use crate::cluster::standby::StandbyOp;
 use crate::cluster::tenants::TenantOp;
@@ -72,6 +73,7 @@ pub(crate) enum Op {
     /// Lists the access keys of an LDAP user.
     ListLdapKeys(String, KeyTypes),
     Access(AccessOp),
+    Bulk(BulkOp),
     Links(LinkOp),
     Replication(ReplicationOp),
     Standby(StandbyOp),
@@ -105,6 +107,9 @@ impl Op {
         }
         if let Some(op) = AccessOp::parse(method, path, &query)? {
             return Ok(Some(Self::Access(op)));
+        }
+        if let Some(op) = BulkOp::parse(method, path, &query) {
+            return Ok(Some(Self::Bulk(op)));
         }
         if let Some(op) = LinkOp::parse(method, path, &query) {
             return Ok(Some(Self::Links(op)));
@@ -314,7 +319,7 @@ impl Op {
             | Self::ListOidcKeys(_, UserFilter::Only(_), _) => &[Action::ListServiceAccounts],
             Self::ListKeysBulk(..) | Self::ListOidcKeys(..) => &[Action::ListUsers],
             Self::Access(AccessOp::ListBucketAccess(_)) => &[Action::ListUsers],
-            Self::Access(_) => &[Action::GetUser],
+            Self::Access(_) | Self::Bulk(_) => &[Action::GetUser],
             Self::Links(op) => op.required_actions(),
             Self::Replication(op) => op.required_actions(),
             Self::Standby(op) => op.required_actions(),
@@ -337,6 +342,7 @@ impl Op {
         matches!(
             self,
             Self::Access(_)
+                | Self::Bulk(BulkOp::Preview { .. })
                 | Self::CheckSecretKeys
                 | Self::Cluster(ClusterOp::Settings(ConfigOp::Validate))
                 | Self::Node(NodeOp::BackgroundHealStatus)
@@ -358,6 +364,7 @@ impl Op {
     pub(crate) fn needs_no_permission(&self) -> bool {
         match self {
             Self::Access(op) => !matches!(op, AccessOp::ListBucketAccess(_)),
+            Self::Bulk(_) => true,
             _ => *self == Self::Links(LinkOp::DescribeSelf),
         }
     }

@@ -20,7 +20,7 @@ use hyper_util::rt::TokioIo;
 use s3_api::S3HandlerConfig;
 use s3_types::Domains;
 use server_http::counters::Metrics;
-use server_http::listen::HttpServer;
+use server_http::listen::{Caller, HttpServer};
 use server_node::s3_service::{S3Service, s3_handler_config};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -153,8 +153,10 @@ impl Updater {
             PayloadHash::Unsigned,
             now,
         );
-        let (mut sender, connection) =
-            handshake(TokioIo::new(self.s3_server().connect_in_memory())).await?;
+        let (mut sender, connection) = handshake(TokioIo::new(
+            self.s3_server().connect_in_memory(Caller::LOCAL),
+        ))
+        .await?;
         tokio::spawn(connection);
         let response = sender.send_request(request).await?;
         Ok((response.status(), response.collect().await?.to_bytes()))

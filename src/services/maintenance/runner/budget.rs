@@ -31,6 +31,8 @@ impl Budget {
         let default = match kind {
             JobKind::Heal | JobKind::ManualHeal if !self.has_clients => 100,
             JobKind::Lifecycle | JobKind::UploadExpiry if self.has_clients => 20,
+            // A user is waiting, and admission control already limits the requests.
+            JobKind::Bulk => 100,
             JobKind::Scrub => self.scrub_percent,
             _ => 50,
         };

@@ -48,7 +48,7 @@ enum JobsCommand {
     Budget {
         /// Server alias.
         alias: String,
-        /// From 1 to 900, or `default`.
+        /// From 1 to 1000, or `default`.
         #[arg(value_parser = parse_percent)]
         percent: Percent,
     },

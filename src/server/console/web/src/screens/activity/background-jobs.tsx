@@ -38,6 +38,7 @@ const PAUSE_EFFECTS: Record<string, string> = {
   rewrap: "Objects keep their old master keys.",
   "replication-scan": "Existing and failed versions are not replicated. New writes are.",
   rebalance: "Rebalances and decommissions do not finish.",
+  bulk: "Users' restores, and their deletions, copies and moves of folders, do not finish.",
 };
 
 type Row = ReturnType<typeof toRows>[number];
@@ -212,7 +213,7 @@ function PercentDialog({ job, current }: { job?: JobKind; current?: number | nul
         label="Percent of the time"
         type="number"
         min={1}
-        max={job ? 100 : 900}
+        max={job ? 100 : 1000}
         placeholder="Default"
         {...bind("percent")}
       />

@@ -1,0 +1,213 @@
+//! Copies one version within the deployment, with its attributes and part boundaries.
+
+use std::ops::Range;
+
+use auth::url_encode;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::{HeaderMap, HeaderValue, Method};
+use s3_client::{ApiRequest, Error, ListedVersion, RemoteKey, set_header, tagging_header};
+use s3_types::ChecksumAlgorithm;
+
+use crate::failure::{Interruption, KeyError};
+
+const SINGLE_COPY_LEN_MAX: u64 = 5 << 30;
+const PART_LEN_MIN: u64 = 5 << 20;
+const CONCURRENT_PARTS: usize = 4;
+/// The attributes that CopyObject does not take from its source, apart from encryption.
+const EXPLICIT_HEADERS: [&str; 2] = ["x-amz-storage-class", "x-amz-website-redirect-location"];
+const ENCRYPTION_PREFIX: &str = "x-amz-server-side-encryption";
+const ALL_USERS: &str = "/groups/global/AllUsers";
+
+/// Fails if the job must not send another write.
+pub(crate) type WriteCheck<'a> = dyn Fn() -> Result<(), Interruption> + Send + Sync + 'a;
+
+/// A copy of one version.
+pub(crate) struct VersionCopy<'a> {
+    pub(crate) from: RemoteKey<'a>,
+    pub(crate) to: RemoteKey<'a>,
+    /// Has no ID if it comes from a listing of current objects.
+    pub(crate) source: &'a ListedVersion,
+    /// Whether the source's encryption takes precedence over the destination's default.
+    pub(crate) keeps_encryption: bool,
+    pub(crate) keeps_acl: bool,
+    pub(crate) check_write: &'a WriteCheck<'a>,
+}
+
+fn version_id(version: &ListedVersion) -> Option<&str> {
+    Some(version.id.as_str()).filter(|id| !id.is_empty())
+}
+
+impl VersionCopy<'_> {
+    /// Returns whether another version of the source's key has the same attributes.
+    pub(crate) async fn has_same_attributes(&self, other: &ListedVersion) -> Result<bool, Error> {
+        let first = self
+            .from
+            .describe(version_id(self.source))
+            .await?
+            .attributes;
+        let second = self.from.describe(version_id(other)).await?.attributes;
+        Ok(first.headers == second.headers
+            && first.tags == second.tags
+            && first.encryption == second.encryption
+            && self.is_public(self.source).await? == self.is_public(other).await?)
+    }
+
+    /// Writes the copy, if the destination meets `conditions`.
+    pub(crate) async fn write(&self, conditions: &HeaderMap) -> Result<(), KeyError> {
+        let mut headers = self.explicit_headers().await?;
+        headers.extend(conditions.clone());
+        if self.source.etag.contains('-') || self.source.size > SINGLE_COPY_LEN_MAX {
+            return Box::pin(self.write_in_parts(headers, conditions)).await;
+        }
+        headers.extend(self.source_headers()?);
+        (self.check_write)()?;
+        self.to.copy_object(None, &headers).await?;
+        Ok(())
+    }
+
+    fn request(&self, method: Method, version: &ListedVersion) -> ApiRequest {
+        self.from.request(method, version_id(version))
+    }
+
+    /// Returns whether the copy of a version gets the ACL `public-read`.
+    async fn is_public(&self, version: &ListedVersion) -> Result<bool, Error> {
+        if !self.keeps_acl {
+            return Ok(false);
+        }
+        let request = self.request(Method::GET, version).query("acl", "");
+        match self.from.client.send(&request).await {
+            // A caller without access to ACLs writes private objects.
+            Err(error) if error.status() == Some(403) => Ok(false),
+            response => Ok(String::from_utf8_lossy(&response?.body).contains(ALL_USERS)),
+        }
+    }
+
+    async fn explicit_headers(&self) -> Result<HeaderMap, Error> {
+        let head = match self
+            .from
+            .client
+            .send(&self.request(Method::HEAD, self.source))
+            .await
+        {
+            Err(error) if error.status() == Some(400) => {
+                let message = "The object is encrypted with SSE-C, or its master key is missing.";
+                return Err(Error::Config(message.to_owned()));
+            }
+            head => head?,
+        };
+        let is_kept = |name: &str| {
+            EXPLICIT_HEADERS.contains(&name)
+                || self.keeps_encryption && name.starts_with(ENCRYPTION_PREFIX)
+        };
+        let mut headers = HeaderMap::new();
+        for (name, value) in &head.headers {
+            if is_kept(name.as_str()) {
+                headers.insert(name, value.clone());
+            }
+        }
+        if self.is_public(self.source).await? {
+            headers.insert("x-amz-acl", HeaderValue::from_static("public-read"));
+        }
+        Ok(headers)
+    }
+
+    fn source_headers(&self) -> Result<HeaderMap, Error> {
+        let mut source = format!("/{}/{}", self.from.bucket, url_encode(self.from.key));
+        if let Some(id) = version_id(self.source) {
+            source = format!("{source}?versionId={id}");
+        }
+        let mut headers = HeaderMap::new();
+        set_header(&mut headers, "x-amz-copy-source", &source)?;
+        set_header(
+            &mut headers,
+            "x-amz-copy-source-if-match",
+            &self.source.etag,
+        )?;
+        Ok(headers)
+    }
+
+    async fn write_in_parts(
+        &self,
+        mut headers: HeaderMap,
+        conditions: &HeaderMap,
+    ) -> Result<(), KeyError> {
+        let described = self.from.describe(version_id(self.source)).await?;
+        let parts = self.from.describe_parts(&described).await?;
+        let sizes: Vec<u64> = parts.iter().map(|part| part.size).collect();
+        if !described.attributes.tags.is_empty() {
+            headers.insert("x-amz-tagging", tagging_header(&described.attributes.tags)?);
+        }
+        headers.extend(described.attributes.headers);
+        let checksum = described
+            .checksum
+            .map(|sum| (sum.checksum.algorithm(), sum.kind));
+        let algorithm = checksum.map_or(ChecksumAlgorithm::DEFAULT, |(algorithm, _)| algorithm);
+        (self.check_write)()?;
+        let upload = &self.to.create_upload(None, &headers, checksum).await?;
+        let copy_part = |(number, range): (u32, Range<u64>)| async move {
+            let mut source = self.source_headers()?;
+            let len = range.end - range.start;
+            if len < self.source.size {
+                let bytes = format!("bytes={}-{}", range.start, range.end - 1);
+                set_header(&mut source, "x-amz-copy-source-range", &bytes)?;
+            }
+            (self.check_write)()?;
+            Ok::<_, KeyError>(
+                self.to
+                    .copy_part(upload, number, len, &source, algorithm)
+                    .await?,
+            )
+        };
+        let complete = async {
+            let ranges = (1..).zip(part_ranges(self.source.size, &sizes));
+            let parts = stream::iter(ranges)
+                .map(copy_part)
+                .buffered(CONCURRENT_PARTS);
+            let parts: Vec<_> = parts.try_collect().await?;
+            (self.check_write)()?;
+            self.to.complete_upload(upload, &parts, conditions).await?;
+            Ok::<_, KeyError>(())
+        };
+        let result = complete.await;
+        if result.is_err() {
+            // If this fails too, the upload expires like any abandoned one.
+            let _ = self.to.abort_upload(upload).await;
+        }
+        result
+    }
+}
+
+/// Divides an object into parts. Its own `sizes` keep the ETag, but an import may lack valid ones.
+fn part_ranges(size: u64, sizes: &[u64]) -> Vec<Range<u64>> {
+    let is_valid = sizes.iter().sum::<u64>() == size
+        && sizes.iter().all(|len| *len <= SINGLE_COPY_LEN_MAX)
+        && sizes.iter().rev().skip(1).all(|len| *len >= PART_LEN_MIN);
+    let mut sizes = sizes.iter().copied().filter(|_| is_valid);
+    let mut ranges = Vec::new();
+    let mut start = 0;
+    while start < size || ranges.is_empty() {
+        let end = size.min(start + sizes.next().unwrap_or(SINGLE_COPY_LEN_MAX));
+        ranges.push(start..end);
+        start = end;
+    }
+    ranges
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_keep_valid_boundaries_and_always_cover_the_object() {
+        const MIN: u64 = PART_LEN_MIN;
+        const MAX: u64 = SINGLE_COPY_LEN_MAX;
+        let ends = |size, sizes: &[u64]| {
+            Vec::from_iter(part_ranges(size, sizes).iter().map(|range| range.end))
+        };
+        assert_eq!(part_ranges(MIN + 1, &[MIN, 1]), [0..MIN, MIN..MIN + 1]);
+        assert_eq!(ends(MIN + 1, &[1, MIN]), [MIN + 1]);
+        assert_eq!(ends(MIN, &[MIN, 0]), [MIN]);
+        assert_eq!(ends(MAX + 1, &[]), [MAX, MAX + 1]);
+        assert_eq!(ends(0, &[0]), [0]);
+    }
+}

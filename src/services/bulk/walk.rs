@@ -1,0 +1,148 @@
+//! Processes the selected keys in batches, and tracks the position from which a job can resume.
+
+use std::collections::VecDeque;
+
+use admin_types::bulk::{BulkProgress, BulkState, KeyOutcome, KeyResult};
+use futures_util::{FutureExt, StreamExt, stream};
+
+use crate::execute::{CONCURRENT_KEYS, Executor, change_result, problem_result};
+use crate::failure::{Interruption, KeyError};
+use crate::plan::{KeyHistory, Plan};
+use crate::scan::Scanner;
+
+/// The most keys in a batch, and the most listings before it.
+const BATCH_KEYS_MAX: usize = 256;
+/// A batch ends with the key that takes it to this many bytes.
+const BATCH_BYTES: u64 = 512 << 20;
+const PROBLEMS_MAX: usize = 100;
+/// The size as JSON from which no more problems are stored.
+const PROBLEMS_LEN_MAX: usize = 24 << 10;
+
+struct PendingKey {
+    history: KeyHistory,
+    attempts: u32,
+    result: Option<KeyResult>,
+}
+
+/// The work of a job from its checkpoint on.
+pub(crate) struct Walk<'a> {
+    executor: &'a Executor<'a>,
+    scanner: Scanner<'a>,
+    /// The listed keys from the first unfinished one on.
+    pending: VecDeque<PendingKey>,
+    pub(crate) progress: BulkProgress,
+}
+
+impl<'a> Walk<'a> {
+    pub(crate) fn new(executor: &'a Executor<'a>, progress: BulkProgress) -> Self {
+        Self {
+            executor,
+            scanner: Scanner::new(executor.request, executor.planner, &progress.after),
+            pending: VecDeque::new(),
+            progress,
+        }
+    }
+
+    /// Processes one batch, and returns the job's state. After an error, no key has been passed over.
+    pub(crate) async fn advance(&mut self) -> Result<BulkState, Interruption> {
+        (self.executor.check_write)()?;
+        for _ in 0..BATCH_KEYS_MAX {
+            if self.pending.len() >= BATCH_KEYS_MAX || self.scanner.is_finished() {
+                break;
+            }
+            let page = self.scanner.next_page(self.executor.client).await;
+            let page = page.map_err(|error| Interruption::for_listing(&error))?;
+            self.pending
+                .extend(page.into_iter().map(|history| PendingKey {
+                    history,
+                    attempts: 0,
+                    result: None,
+                }));
+        }
+        let processed = self.process_batch().await;
+        while let Some(result) = self.pending.front_mut().and_then(|key| key.result.take()) {
+            self.pending.pop_front();
+            record(&mut self.progress, result);
+        }
+        processed?;
+        let counts = self.progress.counts;
+        Ok(if !self.pending.is_empty() || !self.scanner.is_finished() {
+            BulkState::Running
+        } else if counts.skipped + counts.failed > 0 {
+            BulkState::Incomplete
+        } else {
+            BulkState::Completed
+        })
+    }
+
+    async fn process_batch(&mut self) -> Result<(), Interruption> {
+        let executor = self.executor;
+        let mut bytes = 0;
+        let mut attempts = Vec::new();
+        for key in self.pending.iter_mut().take(BATCH_KEYS_MAX) {
+            if key.result.is_some() || bytes >= BATCH_BYTES {
+                continue;
+            }
+            if let Plan::Apply(change) = executor.planner.plan(&key.history) {
+                bytes += change_result(&key.history, Some(change)).bytes;
+            }
+            attempts.push(async move { (executor.apply(&key.history).await, key) }.boxed());
+        }
+        let results: Vec<_> = stream::iter(attempts)
+            .buffer_unordered(CONCURRENT_KEYS)
+            .collect()
+            .boxed()
+            .await;
+        let mut failures = Vec::new();
+        let mut interruption = None;
+        for (result, key) in results {
+            match result {
+                Ok(result) => key.result = Some(result),
+                Err(KeyError::Skipped(reason)) => {
+                    key.result = Some(problem_result(&key.history, KeyOutcome::Skipped, reason))
+                }
+                Err(KeyError::Request(error)) => failures.push((key, error)),
+                Err(KeyError::Interrupted(cause)) => interruption = Some(cause),
+            }
+        }
+        if !failures.is_empty() && interruption.is_none() {
+            // A revoked credential or an outage is not the fault of these keys.
+            executor
+                .probe()
+                .await
+                .map_err(|error| Interruption::for_listing(&error))?;
+            for (key, error) in failures {
+                key.attempts += 1;
+                match Interruption::for_key(
+                    &error,
+                    key.attempts,
+                    executor.request.continue_on_error,
+                ) {
+                    None => {
+                        key.result = Some(problem_result(
+                            &key.history,
+                            KeyOutcome::Failed,
+                            &error.to_string(),
+                        ))
+                    }
+                    Some(stop @ Interruption::Stop(_)) => return Err(stop),
+                    retry => interruption = retry,
+                }
+            }
+        }
+        interruption.map_or(Ok(()), Err)
+    }
+}
+
+fn record(progress: &mut BulkProgress, result: KeyResult) {
+    progress.counts.record(&result);
+    progress.after.clone_from(&result.key);
+    let problems = &mut progress.problems;
+    let is_among_first = progress.counts.skipped + progress.counts.failed <= PROBLEMS_MAX as u64;
+    if result.reason.is_some()
+        && is_among_first
+        && serde_json::to_vec(problems).is_ok_and(|json| json.len() < PROBLEMS_LEN_MAX)
+    {
+        problems.push(result);
+    }
+}
