@@ -448,3 +448,10 @@ def test_packaged_cluster_updates_reboots_replaces_a_node_rolls_back_and_finaliz
         assert_runs(new)
         print(load.finish())
         assert not load.failures and load.writes() > 50
+
+
+@pytest.mark.root
+def test_console_serves_the_packaged_manual(host):
+    host.shell("dpkg --install /mnt/*.deb" + CONFIGURE)
+    start(host)
+    assert "Sarsen manual" in host.shell("curl -fsS --noproxy '*' http://127.0.0.1:9001/manual/")

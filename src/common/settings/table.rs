@@ -281,7 +281,7 @@ table! {
         /// Serve the console's assets from this directory. Requires `SARSEN_DEV=on`.
         CONSOLE_DIR: PathBuf = path();
         /// Directory of the built manual. The console serves all its files without sign-in.
-        MANUAL_DIR: PathBuf = path(), unset("`../share/sarsen/manual`, from the binary");
+        MANUAL_DIR: PathBuf = path(), unset("`share/sarsen/manual` in `/usr/local` or `/usr`");
         /// URL of a copy of the built manual, to use instead of the directory.
         MANUAL_URL: Uri = base_url();
     }

@@ -1,7 +1,7 @@
 //! Serves the site that `scripts/manual` builds, or redirects to another copy of the manual.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{env, fs};
 
 use admission::Connection;
 use http::HeaderValue;
@@ -63,10 +63,14 @@ pub(crate) async fn serve(ctx: &RequestContext<'_>, path: &str) -> Result<Consol
     Ok(response)
 }
 
-/// Returns the directory in which packages install the site, for a binary in `PREFIX/bin`.
+/// Returns the directory in which packages install the site, if it exists. It is not relative to
+/// the binary, which runs from the state directory after an update.
 fn default_dir() -> Option<PathBuf> {
-    let program = env::current_exe().ok()?;
-    Some(program.parent()?.parent()?.join("share/sarsen/manual"))
+    let directories = ["/usr/local/share/sarsen/manual", "/usr/share/sarsen/manual"];
+    directories
+        .into_iter()
+        .map(PathBuf::from)
+        .find(|path| path.is_dir())
 }
 
 /// Looks up a regular file. With `gzip`, prefers its compressed copy.
