@@ -170,6 +170,9 @@ def call_bucket_routes(call, bucket, remote):
         <Expiration><Date>2020-01-01T00:00:00Z</Date></Expiration></Rule></LifecycleConfiguration>"""
     assert call("POST", f"lifecycle/dry-run?bucket={bucket}", rules)["examples"]
     call("GET", f"inspect-data?volume={bucket}&file=k")
+    undo = {"bucket": bucket, "paths": [""], "action": {"type": "undo", "last": 1}}
+    call("POST", "bulk-jobs/preview", undo)
+    call("GET", f"bulk-jobs/status?id={call('POST', 'bulk-jobs', undo)['id']}")
 
 
 def call_cluster_routes(call, bucket):

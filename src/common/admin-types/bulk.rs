@@ -10,6 +10,7 @@ pub const PATHS_MAX: usize = 1000;
 
 /// The body of `POST bulk-jobs` and `POST bulk-jobs/preview`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct BulkRequest {
     /// The bucket of the selected objects.
@@ -32,6 +33,7 @@ pub struct BulkRequest {
 
 /// The effect of a bulk job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(
     tag = "type",
     rename_all = "camelCase",
@@ -99,6 +101,7 @@ impl BulkAction {
 
 /// The kind of the last change of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum LastChange {
     /// A write.
@@ -109,6 +112,7 @@ pub enum LastChange {
 
 /// What a deletion may remove.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum DeleteMode {
     /// Nothing: it only adds delete markers, and skips keys without versioning.
@@ -121,6 +125,7 @@ pub enum DeleteMode {
 
 /// The destination of a copy or move.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Destination {
     /// The bucket.
@@ -144,6 +149,7 @@ impl Destination {
 
 /// What a job does, or would do, with a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum KeyOutcome {
     /// It needs no change.
@@ -160,6 +166,7 @@ pub enum KeyOutcome {
 
 /// The outcome for one key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct KeyResult {
     /// The source key.
@@ -175,6 +182,7 @@ pub struct KeyResult {
 
 /// Numbers of keys by outcome. After a node failure, those of a deletion or move can be too low.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct BulkCounts {
     /// All keys that were visited.
@@ -208,6 +216,7 @@ impl BulkCounts {
 
 /// One page of the response to `POST bulk-jobs/preview`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct BulkPreview {
     /// The cutoff that was used. With it, the next pages and the job see the same versions.
@@ -223,6 +232,7 @@ pub struct BulkPreview {
 
 /// The state of a bulk job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub enum BulkState {
     /// It has keys left.
@@ -239,6 +249,7 @@ pub enum BulkState {
 
 /// How far a job has come.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct BulkProgress {
     /// The key up to which all are finished, or empty.
@@ -254,6 +265,7 @@ pub struct BulkProgress {
 
 /// The response to `POST bulk-jobs`, `GET bulk-jobs/status`, and to cancelling or resuming a job.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
 pub struct BulkJobStatus {
     /// The job's ID.
@@ -279,6 +291,7 @@ pub struct BulkJobStatus {
 
 /// The response to `GET bulk-jobs`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 pub struct BulkJobList {
     /// The jobs, newest first.
     pub jobs: Vec<BulkJobStatus>,

@@ -103,15 +103,12 @@ fn rename_update_fields(schema: &mut Value) {
         .collect();
 }
 
-/// Returns the name of a type in requests. A struct that responses also use needs a second schema,
-/// because fewer of its fields are required.
+/// Returns the name of a type in requests. If it has fields and responses also use it, it needs a
+/// second schema, because fewer of the fields are required.
 fn request_name(name: &str, responses: &Map<String, Value>) -> String {
-    match responses
-        .get(name)
-        .and_then(|schema| schema.get("properties"))
-    {
-        Some(_) => format!("{name}Input"),
-        None => name.to_owned(),
+    match responses.get(name) {
+        Some(schema) if schema.to_string().contains(r#""properties":"#) => format!("{name}Input"),
+        _ => name.to_owned(),
     }
 }
 

@@ -9,9 +9,9 @@ use super::body::{
     Binary, Body, Either, Empty, Encrypted, Form, Lines, NoContent, Optional, Text, Xml, Yaml, Zip,
 };
 use crate::{
-    access, access_keys as keys, advisor, batch, buckets, config, damage, diagnostics, events,
-    fault_map, heal, history, iam, iam_archive, info, jobs, kms, lifecycle, links, node_ca, pools,
-    replication, service, speed_test, standby, tenants, update,
+    access, access_keys as keys, advisor, batch, buckets, bulk, config, damage, diagnostics,
+    events, fault_map, heal, history, iam, iam_archive, info, jobs, kms, lifecycle, links, node_ca,
+    pools, replication, service, speed_test, standby, tenants, update,
 };
 
 type ByName<T> = BTreeMap<String, T>;
@@ -275,6 +275,22 @@ pub(super) const ROUTES: &[Route] = routes! {
         PUT "rate-limits" ["ConfigUpdate"] "user bucket", tenants::RateLimit => Empty;
         /// Removes the rate limit of either a user or a bucket.
         DELETE "rate-limits" ["ConfigUpdate"] "user bucket", Empty => Empty;
+    }
+
+    "Bulk jobs" {
+        /// Starts a job that restores, deletes, copies or moves objects. It has the caller's S3
+        /// permissions.
+        POST "bulk-jobs" [], bulk::BulkRequest => bulk::BulkJobStatus;
+        /// Returns one page of what a job would do, starting after the key `after`.
+        POST "bulk-jobs/preview" [] "after", bulk::BulkRequest => bulk::BulkPreview;
+        /// Lists the caller's jobs, or those of all users. Only `all` needs the action.
+        GET "bulk-jobs" ["ListBatchJobs"] "all=boolean", Empty => bulk::BulkJobList;
+        /// Returns the progress of a job. Another user's job needs `admin:ListBatchJobs`.
+        GET "bulk-jobs/status" [] "id!", Empty => bulk::BulkJobStatus;
+        /// Cancels a job. Another user's job needs `admin:CancelBatchJob`.
+        POST "bulk-jobs/cancel" [] "id!", Empty => bulk::BulkJobStatus;
+        /// Resumes a stopped or cancelled job of the caller.
+        POST "bulk-jobs/resume" [] "id! continueOnError=boolean", Empty => bulk::BulkJobStatus;
     }
 
     "Notifications" {
