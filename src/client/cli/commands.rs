@@ -17,6 +17,7 @@ mod find;
 mod health;
 mod idp;
 mod ilm;
+mod job;
 mod legalhold;
 mod ls;
 mod migrate;
@@ -32,6 +33,7 @@ mod share;
 mod standby;
 mod support;
 mod tag;
+mod undo;
 mod update;
 mod version;
 mod watch;
@@ -152,6 +154,14 @@ pub(crate) enum Command {
     /// Remove objects.
     #[command(alias = "remove")]
     Rm(rm::RmArgs),
+    /// Undo changes, undelete objects, or restore a bucket or folder to an earlier time.
+    ///
+    /// Needs versioning. Unlike `mc undo`, it only adds versions and delete markers, so it can
+    /// itself be undone. The server does the work, and continues if the client exits.
+    Undo(undo::UndoArgs),
+    /// Manage the jobs that restore, delete, copy or move many objects.
+    #[command(subcommand)]
+    Job(job::JobCommand),
     /// Print the contents of objects.
     Cat(objects::CatArgs),
     /// Print the first lines of objects.
@@ -274,6 +284,8 @@ impl Command {
                 | Self::Standby(_)
                 | Self::Admin(admin::AdminCommand::Apply(_))
                 | Self::Rm(_)
+                | Self::Undo(_)
+                | Self::Job(_)
                 | Self::Mb(_)
                 | Self::Rb(_)
                 | Self::Retention(
@@ -321,6 +333,8 @@ impl Command {
             Self::Migrate(migrate) => migrate.run(&session).await,
             Self::Diff(diff) => diff.run(&session).await,
             Self::Rm(rm) => rm.run(&session).await,
+            Self::Undo(undo) => undo.run(&session).await,
+            Self::Job(subcommand) => subcommand.run(&session).await,
             Self::Cat(cat) => cat.run(&session).await,
             Self::Head(head) => head.run(&session).await,
             Self::Pipe(pipe) => pipe.run(&session).await,

@@ -21,7 +21,7 @@ const GROUPS: [(&str, &str, &str); 11] = [
     (
         "sarsen",
         "Object",
-        "cp mv rm mirror cat head pipe undo restore job share tag retention legalhold",
+        "cp mv rm mirror cat head pipe undo job share tag retention legalhold",
     ),
     (
         "sarsen",

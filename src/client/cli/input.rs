@@ -1,4 +1,4 @@
-//! Reads secrets from standard input, because other users can see command-line arguments.
+//! Reads confirmations and secrets from standard input. Other users can see command-line arguments.
 
 use std::io::{BufRead, IsTerminal, stdin};
 use std::thread;
@@ -22,6 +22,17 @@ pub(crate) fn read_secret(prompt: &str) -> Result<String, Error> {
     let terminal = Term::stderr();
     terminal.write_str(prompt)?;
     terminal.read_secure_line().map_err(Error::Input)
+}
+
+/// Shows a warning and returns whether the user accepts it. Returns `false` without a terminal.
+pub(crate) fn ask_to_continue(warning: &str) -> Result<bool, Error> {
+    if !stdin().is_terminal() {
+        return Ok(false);
+    }
+    let terminal = Term::stderr();
+    terminal.write_str(&format!("Warning: {warning}. Continue? [y/N] "))?;
+    let answer = terminal.read_line().map_err(Error::Input)?;
+    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
 }
 
 /// Reads one line if standard input is not a terminal and provides data in time.

@@ -6,13 +6,14 @@ use super::{build_tree, descendants};
 use crate::commands::Cli;
 use crate::syntax::Position;
 
-const FILES: [&str; 6] = [
+const FILES: [&str; 7] = [
     include_str!("examples/admin.txt"),
     include_str!("examples/buckets.txt"),
     include_str!("examples/identity.txt"),
     include_str!("examples/objects.txt"),
     include_str!("examples/server.txt"),
     include_str!("examples/sites.txt"),
+    include_str!("examples/undo.txt"),
 ];
 
 /// A comment and a line of shell code.

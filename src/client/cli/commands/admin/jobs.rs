@@ -215,6 +215,6 @@ fn format_row(node: &str, group: &KindStatus, job: &JobStatus) -> [String; 8] {
 }
 
 /// Keeps a tenant's object name from controlling the operator's terminal.
-fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }

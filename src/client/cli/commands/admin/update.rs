@@ -1,7 +1,6 @@
 //! `admin update` and `admin node`: start, control and follow rollouts.
 
 use std::fs;
-use std::io::{IsTerminal, stdin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,10 +9,10 @@ use clap::{Args, Subcommand};
 use http::Method;
 use s3_client::{AdminRequest, S3Client};
 use serde_json::Value;
-use terminal::Term;
 use tokio::time::{sleep, timeout};
 
 use crate::error::Error;
+use crate::input::ask_to_continue;
 use crate::output::{Output, format_size};
 use crate::session::Session;
 
@@ -395,15 +394,8 @@ pub(super) fn check_success(status: &UpdateStatus) -> Result<(), Error> {
 }
 
 fn confirm(warning: &str) -> Result<(), Error> {
-    let terminal = Term::stderr();
-    if stdin().is_terminal() {
-        terminal.write_str(&format!("Warning: {warning}. Continue? [y/N] "))?;
-        if matches!(
-            terminal.read_line().map_err(Error::Input)?.trim(),
-            "y" | "Y" | "yes"
-        ) {
-            return Ok(());
-        }
+    if ask_to_continue(warning)? {
+        return Ok(());
     }
     Err(Error::Usage(format!("{warning}: confirm with --yes")))
 }
