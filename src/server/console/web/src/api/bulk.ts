@@ -1,139 +1,114 @@
-/** Operations on a selection of objects and folders. They hold one listing page at a time. */
-import { forEachParallel } from "../concurrency";
-import { visible } from "../format";
-import { expectDocument, s3 } from "./client";
-import { copyObject } from "./copy";
-import { ApiError, hasStatus } from "./error";
-import { type Entry, listObjects, listVersions, listVersionsOfKey } from "./listing";
-import { children, childText, xmlRecord } from "./xml";
+/** Bulk jobs, which the server runs on a selection of objects and folders. */
+import { sleep, withRetries } from "../concurrency";
+import { admin, ApiError } from "./client";
+import type { Entry } from "./listing";
+import type { BulkAction, BulkCounts, BulkJobStatus, BulkRequest, KeyResult } from "./schema";
 
-const MAX_KEYS_PER_DELETE = 1000;
-const INVALID_IN_XML = /[\x00-\x1f\ufffe\uffff]/;
+/** The server accepts 1,000 paths and 64 KiB per request, including the destination. */
+const MAX_PATHS = 1000;
+const MAX_PATH_BYTES = 48 * 1024;
+const MAX_PREVIEW_KEYS = 100;
+const MIN_POLL_MS = 50;
+const MAX_POLL_MS = 1000;
 
 export interface Selection {
   bucket: string;
   entries: Pick<Entry, "kind" | "key">[];
 }
 
-export interface BulkControl {
-  signal: AbortSignal;
-  /** Reports a number of objects that were finished since the last call. */
-  onProgress: (count: number) => void;
-}
-
-type Batch = Pick<Entry, "key" | "versionId">[];
-
-/** Yields the selected objects and the contents of the selected folders. */
-async function* expand(
-  { bucket, entries }: Selection,
-  allVersions: boolean,
-  signal: AbortSignal,
-): AsyncGenerator<Batch> {
-  const objects: Batch = [];
+/** Returns the requests for a selection. Only a large selection needs more than one. */
+export function buildRequests({ bucket, entries }: Selection, action: BulkAction): BulkRequest[] {
+  const requests: BulkRequest[] = [];
+  let paths: string[] = [];
+  let bytes = Infinity;
   for (const { kind, key } of entries) {
-    if (kind === "folder" || allVersions) {
-      const list = kind !== "folder" ? listVersionsOfKey : allVersions ? listVersions : listObjects;
-      for await (const page of list({ bucket, prefix: key, recursive: true, signal })) {
-        yield page.entries;
-      }
-    } else if (kind === "object") {
-      objects.push({ key });
+    // The server would take the key as a prefix.
+    if (kind !== "folder" && key.endsWith("/"))
+      throw new Error("A folder marker cannot be selected without its folder.");
+    const size = new TextEncoder().encode(JSON.stringify(key)).length + 1;
+    if (paths.length === MAX_PATHS || bytes + size > MAX_PATH_BYTES) {
+      [paths, bytes] = [[], 0];
+      requests.push({ bucket, paths, action, continueOnError: false });
     }
+    paths.push(key);
+    bytes += size;
   }
-  while (objects.length > 0) yield objects.splice(0, MAX_KEYS_PER_DELETE);
+  return requests;
 }
 
-/** Deletes a selection. Stops after the first batch in which a deletion fails. */
-export async function deleteSelection(
-  selection: Selection,
-  allVersions: boolean,
-  { signal, onProgress }: BulkControl,
-): Promise<void> {
-  const { bucket } = selection;
-  const action = allVersions ? "s3:DeleteObjectVersion" : "s3:DeleteObject";
-  for await (const batch of expand(selection, allVersions, signal)) {
-    const records = [];
-    for (const { key, versionId } of batch) {
-      if (INVALID_IN_XML.test(key)) {
-        await s3("DELETE", { bucket, key, versionId, action, signal });
-        onProgress(1);
-      } else {
-        records.push(xmlRecord("Object", { Key: key, VersionId: versionId }));
-      }
-    }
-    if (records.length === 0) continue;
-
-    const body = `<Delete><Quiet>true</Quiet>${records.join("")}</Delete>`;
-    const response = await s3("POST", { bucket, query: { delete: "" }, body, action, signal });
-    const failures = children(expectDocument(response, "DeleteResult"), "Error");
-    onProgress(records.length - failures.length);
-    if (failures.length > 0) {
-      const key = childText(failures[0], "Key");
-      const message = `Could not delete ${visible(key)}: ${childText(failures[0], "Message")}`;
-      const error = new ApiError(
-        200,
-        childText(failures[0], "Code"),
-        message,
-        response.headers["x-amz-request-id"],
-      );
-      error.attempt = { action, bucket, key };
-      throw error;
-    }
+export function sumCounts(...parts: BulkCounts[]): BulkCounts {
+  const sum = { scanned: 0, written: 0, deleted: 0, skipped: 0, failed: 0, bytes: 0 };
+  for (const name of Object.keys(sum) as (keyof typeof sum)[]) {
+    for (const part of parts) sum[name] += part[name];
   }
+  return sum;
 }
 
-export interface CopyPlan {
-  targetBucket: string;
-  targetKey: (sourceKey: string) => string;
-  overwrite: boolean;
-  deleteSource: boolean;
+export interface Preview {
+  /** The requests with the cutoff of the preview, so that their jobs make no other changes. */
+  requests: BulkRequest[];
+  counts: BulkCounts;
+  firstChanges: KeyResult[];
+}
+
+export async function previewRequests(
+  requests: BulkRequest[],
+  signal: AbortSignal,
+  onProgress: (scanned: number) => void,
+): Promise<Preview> {
+  const preview: Preview = { requests: [], counts: sumCounts(), firstChanges: [] };
+  for (const request of requests) {
+    const json = { ...request, expectedKeys: 0 };
+    const query: { after?: string } = {};
+    do {
+      const send = () => admin("POST", "bulk-jobs/preview", { json, query, signal });
+      const page = await withRetries(send, signal);
+      json.cutoffMs = page.cutoffMs;
+      json.expectedKeys += page.counts.scanned;
+      query.after = page.next ?? undefined;
+      preview.counts = sumCounts(preview.counts, page.counts);
+      preview.firstChanges = [...preview.firstChanges, ...page.changes].slice(0, MAX_PREVIEW_KEYS);
+      onProgress(preview.counts.scanned);
+    } while (query.after !== undefined);
+    preview.requests.push(json);
+  }
+  return preview;
 }
 
 /**
- * Copies or moves a selection, and returns the number of objects that it skipped.
- *
- * An object is skipped if its target exists or its source changes. A source is deleted only after
- * its copy is stored, and only if it still has the ETag that was copied.
+ * Runs one job per request in turn, and returns their final statuses. Starts no more after one has
+ * stopped. Aborting `cancel` cancels the running job. Keeps polling while the server is unavailable.
  */
-export async function copySelection(
-  selection: Selection,
-  plan: CopyPlan,
-  { signal, onProgress }: BulkControl,
-): Promise<number> {
-  const { bucket, entries } = selection;
-  const isSelected = (key: string) =>
-    entries.some((entry) =>
-      entry.kind === "folder" ? key.startsWith(entry.key) : key === entry.key,
-    );
-  let skipped = 0;
-  for await (const batch of expand(selection, false, signal)) {
-    if (plan.targetBucket === bucket && batch.some(({ key }) => isSelected(plan.targetKey(key)))) {
-      throw new Error("The destination overlaps the source. Choose another destination.");
-    }
-    await forEachParallel(batch, async ({ key }) => {
-      const target = { bucket: plan.targetBucket, key: plan.targetKey(key) };
+export async function runJobs(
+  requests: BulkRequest[],
+  cancel: AbortSignal,
+  onProgress: (jobs: BulkJobStatus[], outage?: ApiError) => void,
+): Promise<BulkJobStatus[]> {
+  const ended: BulkJobStatus[] = [];
+  for (const json of requests) {
+    if (cancel.aborted) break;
+    let job = await admin("POST", "bulk-jobs", { json });
+    let outage: ApiError | undefined;
+    const query = { id: job.id };
+    for (let delay = MIN_POLL_MS; job.state === "running"; delay *= 1.5) {
+      onProgress([...ended, job], outage);
+      await sleep(Math.min(delay, MAX_POLL_MS), cancel);
       try {
-        const etag = await copyObject({ bucket, key }, target, {
-          overwrite: plan.overwrite,
-          signal,
-        });
-        if (plan.deleteSource) {
-          await s3("DELETE", {
-            bucket,
-            key,
-            headers: { "If-Match": etag },
-            action: "s3:DeleteObject",
-          });
-        }
-        onProgress(1);
+        job = cancel.aborted
+          ? await admin("POST", "bulk-jobs/cancel", { query })
+          : await admin("GET", "bulk-jobs/status", { query });
+        outage = undefined;
       } catch (error) {
-        // When a move is repeated, some of its sources are already gone.
-        if (plan.deleteSource && hasStatus(error, 404) && error.attempt?.action === "s3:GetObject")
-          return;
-        if (!hasStatus(error, 412)) throw error;
-        skipped++;
+        if (!(error instanceof ApiError && error.transient)) throw error;
+        outage = error;
       }
-    });
+    }
+    ended.push(job);
+    if (isResumable(job)) break;
   }
-  return skipped;
+  return ended;
+}
+
+export function isResumable({ state }: BulkJobStatus): boolean {
+  return state === "stopped" || state === "cancelled";
 }

@@ -1,6 +1,7 @@
 /** Paged listings. Each page is requested only when the consumer asks for it. */
 import type { QueryParameters } from "../router";
 import { expectDocument, s3 } from "./client";
+import { ignoreStatus } from "./error";
 import type { BucketRef } from "./objects";
 import { childText } from "./xml";
 
@@ -12,6 +13,8 @@ export interface Entry {
   modified: string;
   versionId?: string;
   latest: boolean;
+  /** Set on a folder that contains only deleted objects. */
+  deleted?: boolean;
 }
 
 export interface ListPage {
@@ -120,4 +123,28 @@ export async function* listAsOf(
     });
     yield { ...page, entries };
   }
+}
+
+/** Lists current and deleted objects, and marks the folders that have no current object. */
+export async function* listWithDeleted(options: ListOptions): AsyncGenerator<ListPage, void> {
+  const currentPages = listObjects(options);
+  const currentKeys = new Set<string>();
+  let last: ListPage | void = { entries: [], truncated: true };
+  let count = 0;
+  for await (const page of listAsOf(options, Infinity)) {
+    count += page.entries.length;
+    for (const folder of page.entries.filter(({ kind }) => kind === "folder")) {
+      // Both listings have the same order, so a current folder is among the first `count` entries.
+      while (last?.truncated && currentKeys.size < count) {
+        last = (await currentPages.next().catch(ignoreStatus(403)))?.value;
+        for (const { key } of last?.entries ?? []) currentKeys.add(key);
+      }
+      folder.deleted = last !== undefined && !currentKeys.has(folder.key);
+    }
+    yield page;
+  }
+}
+
+export function isDeleted({ kind, deleted = false }: Entry): boolean {
+  return kind === "deleteMarker" || deleted;
 }

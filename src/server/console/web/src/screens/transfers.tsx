@@ -9,8 +9,9 @@ import { pickFiles } from "../transfers/files";
 import { enqueueUploads, uploads } from "../transfers/queue";
 import { UploadTable } from "../transfers/upload-table";
 import { Button, Card, Empty, Page, runAction, Table, Time, useQuery } from "../ui";
+import { JobList } from "./bulk/job-list";
 
-export function Transfers() {
+export default function Transfers() {
   return (
     <Page
       title="Transfers"
@@ -28,6 +29,7 @@ export function Transfers() {
           </Empty>
         }
       />
+      <JobList />
     </Page>
   );
 }

@@ -8,7 +8,6 @@ import { href, route } from "../router";
 import { Home } from "../screens/home";
 import { Links } from "../screens/links";
 import { Objects } from "../screens/objects";
-import { Transfers } from "../screens/transfers";
 import { Button, Empty, Loading } from "../ui";
 
 const CHUNK_RETRY_DELAY_MS = 500;
@@ -37,7 +36,7 @@ const SCREENS = new Map<string, ComponentType>([
   ["", Home],
   ["sign-in", Home],
   ["objects", Objects],
-  ["transfers", Transfers],
+  ["transfers", lazy(() => import("../screens/transfers"))],
   ["links", Links],
   ["bucket", lazy(() => import("../screens/bucket"))],
   ["identity", lazy(() => import("../screens/identity"))],

@@ -1,5 +1,6 @@
 import { BookOpen, CircleHelp, LogOut, Menu, Moon, Search, Sun, X } from "lucide-preact";
 import { useState } from "preact/hooks";
+import { admin } from "../api/client";
 import { plural, visible } from "../format";
 import { helpUrl, manualUrl } from "../manual";
 import { allowedDestinations } from "../navigation";
@@ -10,18 +11,27 @@ import { confirmAction, IconButton, Logo, runAction } from "../ui";
 import { openPalette } from "./palette";
 import { theme, toggleTheme } from "./theme";
 
-function requestSignOut(): void {
+/** An unresponsive cluster must not delay signing out for longer. */
+const JOB_LIST_TIMEOUT_MS = 1500;
+
+async function requestSignOut(): Promise<void> {
   const onSubmit = async () => {
     pauseUploads(activeUploads());
     await signOut();
     navigate(href(""));
   };
   const count = activeUploads().length;
-  if (count === 0) runAction(onSubmit);
+  const signal = AbortSignal.timeout(JOB_LIST_TIMEOUT_MS);
+  const list = await admin("GET", "bulk-jobs", { signal }).catch(() => undefined);
+  const stopped = [
+    count > 0 && plural(count, "upload"),
+    list?.jobs.some(({ state }) => state === "running") && "the running jobs of this session",
+  ].filter(Boolean);
+  if (stopped.length === 0) runAction(onSubmit);
   else
     confirmAction({
       title: "Sign out",
-      message: `Signing out stops ${plural(count, "upload")}.`,
+      message: `Signing out stops ${stopped.join(" and ")}.`,
       submitLabel: "Sign out",
       onSubmit,
     });

@@ -1,41 +1,35 @@
-import { useLayoutEffect, useMemo, useState } from "preact/hooks";
-import { deleteSelection } from "../../api/bulk";
+import { useState } from "preact/hooks";
+import { buildRequests } from "../../api/bulk";
 import { ApiError, s3 } from "../../api/client";
-import { ALIAS, command, plural } from "../../format";
-import { href, navigate } from "../../router";
-import { Checkbox, FormDialog, Notice, TextField } from "../../ui";
+import { ALIAS, command } from "../../format";
+import { href } from "../../router";
+import { Checkbox, Notice, TextField } from "../../ui";
+import { JobDialog, type RunJobs } from "../bulk/job-dialog";
 
-/** Deletes a bucket, optionally after emptying it. Closing the dialog stops the deletion. */
+/** Deletes a bucket, optionally after emptying it. If the tab closes, the empty bucket remains. */
 export function DeleteDialog({ bucket }: { bucket: string }) {
   const [typed, setTyped] = useState("");
   const [force, setForce] = useState(false);
-  const [deleted, setDeleted] = useState(0);
-  const controller = useMemo(() => new AbortController(), []);
-  useLayoutEffect(() => () => controller.abort(), []);
 
-  const remove = async () => {
-    const { signal } = controller;
+  const remove = async (run: RunJobs, signal: AbortSignal) => {
     const deleteBucket = () => s3("DELETE", { bucket, signal, action: "s3:DeleteBucket" });
     try {
       // Tried first, so that no objects are lost if the user may not delete the bucket.
       await deleteBucket();
     } catch (error) {
       if (!force || !(error instanceof ApiError) || error.code !== "BucketNotEmpty") throw error;
-      const onProgress = (count: number) => setDeleted((total) => total + count);
-      await deleteSelection({ bucket, entries: [{ kind: "folder", key: "" }] }, true, {
-        signal,
-        onProgress,
-      });
+      const entries = [{ kind: "folder" as const, key: "" }];
+      await run(buildRequests({ bucket, entries }, { type: "delete", mode: "allVersions" }));
       await deleteBucket();
     }
-    navigate(href(""));
   };
   return (
-    <FormDialog
+    <JobDialog
       danger
       title={`Delete ${bucket}?`}
       submitLabel="Delete"
       success="Bucket deleted"
+      successHref={href("")}
       disabled={typed !== bucket}
       command={command("rb", force && "--force", `${ALIAS}/${bucket}`)}
       onSubmit={remove}
@@ -50,11 +44,6 @@ export function DeleteDialog({ bucket }: { bucket: string }) {
         <Notice tone="danger">All data in this bucket will be lost. This cannot be undone.</Notice>
       )}
       <TextField label={`Type ${bucket} to confirm`} value={typed} onChange={setTyped} />
-      {deleted > 0 && (
-        <p class="muted" role="status">
-          Deleted {plural(deleted, "version")} so far
-        </p>
-      )}
-    </FormDialog>
+    </JobDialog>
   );
 }

@@ -1,50 +1,25 @@
-/** Delete, copy, move and rename. Closing a dialog cancels its operation. */
-import { useLayoutEffect, useMemo, useState } from "preact/hooks";
-import {
-  type BulkControl,
-  type CopyPlan,
-  copySelection,
-  deleteSelection,
-  type Selection,
-} from "../../api/bulk";
+/** Restore, undelete, delete, copy, move and rename. This module loads on demand. */
+import { useState } from "preact/hooks";
+import { buildRequests, type Selection } from "../../api/bulk";
+import { s3 } from "../../api/client";
+import { copyObject } from "../../api/copy";
+import { hasStatus } from "../../api/error";
 import type { Entry } from "../../api/listing";
+import type { ObjectRef } from "../../api/objects";
+import type { Destination } from "../../api/schema";
 import { fetchVersioning, permanentLossReason } from "../../api/versioning";
 import { command, plural } from "../../format";
-import { navigate, route } from "../../router";
+import { route } from "../../router";
 import { session } from "../../session";
 import { ReplaceWarning } from "../../transfers/replace-warning";
-import { Checkbox, FormDialog, Notice, refreshQueries, TextField, toast, useQuery } from "../../ui";
-import { cliPath, displayName, parentOf, viewHref, withTrailingSlash } from "./paths";
+import { Checkbox, Notice, TextField, toast, useQuery } from "../../ui";
+import { JobDialog, type RunJobs } from "../bulk/job-dialog";
+import { PreviewDialog } from "../bulk/preview-dialog";
+import { cliPath, displayName, parentOf, withTrailingSlash } from "./paths";
 
-/** Runs a bulk operation until the component unmounts. `describe` words its progress. */
-function useBulkOperation(describe: (count: number) => string) {
-  const controller = useMemo(() => new AbortController(), []);
-  const [shownCount, setShownCount] = useState(0);
-  useLayoutEffect(() => () => controller.abort(), []);
-
-  const run = async (operation: (control: BulkControl) => Promise<void>) => {
-    const { signal } = controller;
-    let count = 0;
-    setShownCount(0);
-    try {
-      await operation({ signal, onProgress: (finished) => setShownCount((count += finished)) });
-    } catch (error) {
-      if (signal.aborted) toast(`Cancelled. ${describe(count)} or more.`);
-      refreshQueries();
-      throw error;
-    }
-    toast(describe(count));
-    if (route.value.path[0] === "objects")
-      navigate(viewHref({ key: undefined }), { replace: true });
-  };
-  return {
-    run,
-    progress: shownCount > 0 && (
-      <p class="muted" role="status">
-        {describe(shownCount)} so far
-      </p>
-    ),
-  };
+/** Returns the selected object if it is the whole selection. It needs no job. */
+function singleObject({ bucket, entries: [first, second] }: Selection): ObjectRef | undefined {
+  return first?.kind === "object" && !second ? { bucket, key: first.key } : undefined;
 }
 
 function describeSelection({ bucket, entries }: Selection): string {
@@ -53,14 +28,67 @@ function describeSelection({ bucket, entries }: Selection): string {
   return displayName(first.key) || `everything in ${bucket}`;
 }
 
+/** Returns a time in Unix ms, which is NaN while it is unset, and the properties of its field. */
+function useTimeField(initial = "") {
+  const [state, setState] = useState(() => {
+    const time = Date.parse(initial);
+    const local = new Date(time - new Date(time).getTimezoneOffset() * 60_000);
+    return { time, value: Number.isNaN(time) ? "" : local.toISOString().slice(0, 19) };
+  });
+  const onChange = (value: string) => setState({ value, time: Date.parse(value) });
+  return [state.time, { type: "datetime-local", step: 1, value: state.value, onChange }] as const;
+}
+
+function undoCommands({ bucket, entries }: Selection, ...flags: (string | false)[]): string {
+  return entries.map(({ key }) => command("undo", ...flags, cliPath(bucket, key))).join("\n");
+}
+
+export function RestoreDialog(selection: Selection) {
+  const [timeMs, field] = useTimeField(route.value.query.asOf);
+  const [keepNew, setKeepNew] = useState(false);
+  const flag = timeMs >= 0 && `--to=${new Date(timeMs).toISOString()}`;
+  return (
+    <PreviewDialog
+      title={`Restore ${describeSelection(selection)}`}
+      submitLabel="Restore"
+      command={flag ? undoCommands(selection, flag, keepNew && "--keep-new") : undefined}
+      requests={flag ? buildRequests(selection, { type: "restore", timeMs, keepNew }) : []}
+    >
+      <TextField label="Local date and time" required {...field} />
+      <Checkbox
+        label="Keep objects that were created later"
+        checked={keepNew}
+        onChange={setKeepNew}
+      />
+    </PreviewDialog>
+  );
+}
+
+export function UndeleteDialog(selection: Selection) {
+  const [time, field] = useTimeField();
+  const sinceMs = time > 0 ? time : 0;
+  const flag = sinceMs > 0 && `--since=${new Date(sinceMs).toISOString()}`;
+  return (
+    <PreviewDialog
+      title={`Undelete ${describeSelection(selection)}`}
+      submitLabel="Undelete"
+      command={undoCommands(selection, "--deleted", flag)}
+      requests={buildRequests(selection, { type: "undelete", sinceMs })}
+    >
+      <TextField
+        label="Deleted since"
+        hint="Local date and time. Leave empty to include all deleted objects."
+        {...field}
+      />
+    </PreviewDialog>
+  );
+}
+
 export function DeleteDialog(selection: Selection) {
   const { bucket, entries } = selection;
   const [allVersions, setAllVersions] = useState(false);
   const [typed, setTyped] = useState("");
   const versioning = useQuery((signal) => fetchVersioning(bucket, signal), []);
-  const { run, progress } = useBulkOperation(
-    (count) => `Deleted ${plural(count, allVersions ? "version" : "object")}`,
-  );
 
   const checking = !versioning.data;
   const lossReason = versioning.data && permanentLossReason(versioning.data, entries);
@@ -80,14 +108,21 @@ export function DeleteDialog(selection: Selection) {
       cliPath(bucket, key),
     ),
   );
+  const submit = async (run: RunJobs) => {
+    const object = !allVersions && singleObject(selection);
+    const mode = allVersions ? "allVersions" : reversible ? "reversible" : "current";
+    if (!object) return run(buildRequests(selection, { type: "delete", mode }));
+    await s3("DELETE", { ...object, action: "s3:DeleteObject" });
+    toast("Deleted 1 object.");
+  };
   return (
-    <FormDialog
+    <JobDialog
       title={`Delete ${describeSelection(selection)}`}
       submitLabel="Delete"
       danger
       disabled={checking || (needsName && typed !== bucket)}
       command={commands.join("\n")}
-      onSubmit={() => run((control) => deleteSelection(selection, allVersions, control))}
+      onSubmit={submit}
     >
       {!checking && (
         <Notice tone={reversible ? "info" : "danger"}>
@@ -103,39 +138,61 @@ export function DeleteDialog(selection: Selection) {
       {needsName && (
         <TextField label={`Type ${bucket} to confirm`} value={typed} onChange={setTyped} />
       )}
-      {progress}
-    </FormDialog>
+    </JobDialog>
   );
 }
 
-/** Returns the form properties, the overwrite warning and the progress indicator for a copy or move. */
-function useCopy(selection: Selection, plan: CopyPlan, pastTense: string) {
-  const { run, progress } = useBulkOperation((count) => `${pastTense} ${plural(count, "object")}`);
-  const onSubmit = () =>
-    run(async (control) => {
-      const skipped = await copySelection(selection, plan, control);
-      if (skipped > 0) {
-        throw new Error(
-          `Skipped ${plural(skipped, "object")}, because the destination exists or the source ` +
-            "changed. Choose another destination, or replace existing objects.",
-        );
-      }
-    });
+/** Returns whether the target of an entry is selected too, or lies in a selected folder. */
+function overlaps(entries: Selection["entries"], targetKey: (key: string) => string): boolean {
+  const selected = new Set(entries.map(({ key }) => key));
+  return entries.some(({ key }) => {
+    for (let path = targetKey(key); path; path = parentOf(path))
+      if (selected.has(path)) return true;
+    return false;
+  });
+}
+
+/** Returns the form properties and the overwrite warning for a copy or move. */
+function planCopy(selection: Selection, type: "copy" | "move", destination: Destination) {
+  const { bucket, prefix, stripPrefix, overwrite = false } = destination;
+  const targetKey = (key: string) => prefix + key.slice(stripPrefix.length);
+  const onSubmit = async (run: RunJobs, signal: AbortSignal) => {
+    // The server checks each job, but a large selection has several.
+    if (bucket === selection.bucket && overlaps(selection.entries, targetKey))
+      throw new Error("The destination overlaps the source. Choose another destination.");
+    const source = singleObject(selection);
+    if (!source) return run(buildRequests(selection, { type, destination }));
+    try {
+      const etag = await copyObject(
+        source,
+        { bucket, key: targetKey(source.key) },
+        { overwrite, signal },
+      );
+      if (type === "move")
+        await s3("DELETE", { ...source, headers: { "If-Match": etag }, action: "s3:DeleteObject" });
+    } catch (error) {
+      if (!hasStatus(error, 412)) throw error;
+      throw new Error(
+        "The destination exists, or the source changed. Choose another destination, or replace existing objects.",
+      );
+    }
+    toast(type === "move" ? "Moved 1 object." : "Copied 1 object.");
+  };
   const commands = selection.entries.map(({ kind, key }) =>
     command(
-      plan.deleteSource ? "mv" : "cp",
+      type === "move" ? "mv" : "cp",
       kind === "folder" && "--recursive",
       cliPath(selection.bucket, key),
-      cliPath(plan.targetBucket, plan.targetKey(key)),
+      cliPath(bucket, targetKey(key)),
     ),
   );
-  const targets = selection.entries.map(({ kind, key }) => ({ kind, key: plan.targetKey(key) }));
-  const warning = plan.overwrite && plan.targetBucket && (
+  const targets = selection.entries.map(({ kind, key }) => ({ kind, key: targetKey(key) }));
+  const warning = overwrite && bucket && (
     <Notice tone="warning">
-      <ReplaceWarning bucket={plan.targetBucket} entries={targets} />
+      <ReplaceWarning bucket={bucket} entries={targets} />
     </Notice>
   );
-  return { form: { onSubmit, command: commands.join("\n") }, warning, progress };
+  return { form: { onSubmit, command: commands.join("\n") }, warning };
 }
 
 export function CopyDialog({
@@ -146,17 +203,16 @@ export function CopyDialog({
   const [targetBucket, setTargetBucket] = useState(selection.bucket);
   const [targetFolder, setTargetFolder] = useState(prefix);
   const [overwrite, setOverwrite] = useState(false);
-  const targetKey = (key: string) =>
-    withTrailingSlash(targetFolder === "/" ? "" : targetFolder) + key.slice(prefix.length);
-  const { form, warning, progress } = useCopy(
-    selection,
-    { targetBucket, targetKey, overwrite, deleteSource: move },
-    move ? "Moved" : "Copied",
-  );
+  const { form, warning } = planCopy(selection, move ? "move" : "copy", {
+    bucket: targetBucket,
+    stripPrefix: prefix,
+    prefix: withTrailingSlash(targetFolder === "/" ? "" : targetFolder),
+    overwrite,
+  });
   const buckets = new Set(session.value?.locations.map(({ bucket }) => bucket));
   const verb = move ? "Move" : "Copy";
   return (
-    <FormDialog title={`${verb} ${describeSelection(selection)}`} submitLabel={verb} {...form}>
+    <JobDialog title={`${verb} ${describeSelection(selection)}`} submitLabel={verb} {...form}>
       <TextField
         label="Destination bucket"
         list="bucket-names"
@@ -177,8 +233,7 @@ export function CopyDialog({
       />
       <Checkbox label="Replace existing objects" checked={overwrite} onChange={setOverwrite} />
       {warning}
-      {progress}
-    </FormDialog>
+    </JobDialog>
   );
 }
 
@@ -188,14 +243,10 @@ export function RenameDialog({ bucket, entry }: { bucket: string; entry: Entry }
   const [overwrite, setOverwrite] = useState(false);
   const isFolder = entry.kind === "folder";
   const renamed = parent + (isFolder ? withTrailingSlash(name) : name);
-  const targetKey = (key: string) => renamed + key.slice(entry.key.length);
-  const { form, warning, progress } = useCopy(
-    { bucket, entries: [entry] },
-    { targetBucket: bucket, targetKey, overwrite, deleteSource: true },
-    "Renamed",
-  );
+  const destination = { bucket, stripPrefix: entry.key, prefix: renamed, overwrite };
+  const { form, warning } = planCopy({ bucket, entries: [entry] }, "move", destination);
   return (
-    <FormDialog
+    <JobDialog
       title={`Rename ${displayName(entry.key)}`}
       submitLabel="Rename"
       disabled={renamed === entry.key || (!isFolder && name.endsWith("/"))}
@@ -210,7 +261,6 @@ export function RenameDialog({ bucket, entry }: { bucket: string; entry: Entry }
       />
       <Checkbox label="Replace existing objects" checked={overwrite} onChange={setOverwrite} />
       {warning}
-      {progress}
-    </FormDialog>
+    </JobDialog>
   );
 }

@@ -4,23 +4,79 @@ import {
   Copy,
   Download,
   FolderInput,
+  History,
   Link,
   Pencil,
   Trash2,
   Undo2,
   X,
 } from "lucide-preact";
-import type { Entry } from "../../api/listing";
+import type { ComponentChildren } from "preact";
+import type { Selection } from "../../api/bulk";
+import { type Entry, isDeleted } from "../../api/listing";
 import type { FolderRef } from "../../api/objects";
 import { formatCount } from "../../format";
+import { route } from "../../router";
 import { may, mayAny, session } from "../../session";
-import { Button, IconButton, Menu, type MenuItem, openDialog, runAction } from "../../ui";
+import {
+  Button,
+  IconButton,
+  Menu,
+  type MenuItem,
+  openDialog,
+  runAction,
+  showError,
+} from "../../ui";
 import { mayShare, ShareDialog } from "../links/share-dialog";
-import { CopyDialog, DeleteDialog, RenameDialog } from "./bulk-dialogs";
 import { downloadArchive, downloadObject } from "./downloads";
 import { FolderSizeDialog } from "./folder-dialogs";
 import { displayName } from "./paths";
 import { undelete } from "./versions";
+
+function openBulkDialog(render: (dialogs: typeof import("./bulk-dialogs")) => ComponentChildren) {
+  import("./bulk-dialogs").then((dialogs) => openDialog(render(dialogs)), showError);
+}
+
+function mayRestore(folder: FolderRef): boolean {
+  return ["s3:ListBucketVersions", "s3:GetObjectVersion", "s3:PutObject"].every((action) =>
+    may(action, folder),
+  );
+}
+
+function wholeFolder({ prefix }: FolderRef): Selection["entries"] {
+  return [{ kind: "folder", key: prefix }];
+}
+
+function restoreItem(folder: FolderRef, entries = wholeFolder(folder)): MenuItem {
+  return {
+    label: route.value.query.asOf ? "Restore to this time" : "Restore to a time",
+    icon: History,
+    hidden: !mayRestore(folder),
+    onSelect: () =>
+      openBulkDialog((it) => <it.RestoreDialog bucket={folder.bucket} entries={entries} />),
+  };
+}
+
+function undeleteItem(folder: FolderRef, entries = wholeFolder(folder)): MenuItem {
+  const mayHaveDeleted = route.value.query.deleted && entries.some(({ kind }) => kind !== "object");
+  return {
+    label: "Undelete",
+    icon: Undo2,
+    hidden: !mayHaveDeleted || !mayRestore(folder),
+    onSelect: () =>
+      openBulkDialog((it) => <it.UndeleteDialog bucket={folder.bucket} entries={entries} />),
+  };
+}
+
+/** Restores the open folder to the time of the view. */
+export function RestoreFolderButton({ folder }: { folder: FolderRef }) {
+  const { icon, hidden, onSelect } = restoreItem(folder);
+  return (
+    <Button variant="primary" icon={icon} hidden={hidden} onClick={onSelect}>
+      {folder.prefix ? "Restore folder" : "Restore bucket"}
+    </Button>
+  );
+}
 
 export function folderMenuItems(folder: FolderRef): MenuItem[] {
   const { bucket, prefix } = folder;
@@ -44,13 +100,15 @@ export function folderMenuItems(folder: FolderRef): MenuItem[] {
       hidden: !mayList,
       onSelect: () => openDialog(<FolderSizeDialog folder={folder} />),
     },
+    undeleteItem(folder),
+    restoreItem(folder),
     {
       label: prefix ? "Delete folder" : "Empty bucket",
       icon: Trash2,
       hidden: !may("s3:DeleteObject", folder) || !mayList,
       danger: true,
       onSelect: () =>
-        openDialog(<DeleteDialog bucket={bucket} entries={[{ kind: "folder", key: prefix }]} />),
+        openBulkDialog((it) => <it.DeleteDialog bucket={bucket} entries={wholeFolder(folder)} />),
     },
   ];
 }
@@ -62,25 +120,29 @@ function mayMove(folder: FolderRef): boolean {
 function bulkMenuItems(folder: FolderRef, entries: Entry[]): MenuItem[] {
   const hasDestination =
     may("s3:PutObject", folder) || session.value?.locations.some(({ write }) => write);
+  const canCopy = hasDestination && !entries.every(isDeleted);
   return [
     {
       label: "Copy to…",
       icon: Copy,
-      hidden: !may("s3:GetObject", folder) || !hasDestination,
-      onSelect: () => openDialog(<CopyDialog {...folder} entries={entries} />),
+      hidden: !may("s3:GetObject", folder) || !canCopy,
+      onSelect: () => openBulkDialog((it) => <it.CopyDialog {...folder} entries={entries} />),
     },
     {
       label: "Move to…",
       icon: FolderInput,
-      hidden: !mayMove(folder) || !hasDestination,
-      onSelect: () => openDialog(<CopyDialog {...folder} entries={entries} move />),
+      hidden: !mayMove(folder) || !canCopy,
+      onSelect: () => openBulkDialog((it) => <it.CopyDialog {...folder} entries={entries} move />),
     },
+    undeleteItem(folder, entries),
+    restoreItem(folder, entries),
     {
       label: "Delete",
       icon: Trash2,
       hidden: !mayAny(["s3:DeleteObject", "s3:DeleteObjectVersion"], folder),
       danger: true,
-      onSelect: () => openDialog(<DeleteDialog bucket={folder.bucket} entries={entries} />),
+      onSelect: () =>
+        openBulkDialog((it) => <it.DeleteDialog bucket={folder.bucket} entries={entries} />),
     },
   ];
 }
@@ -97,6 +159,12 @@ export function EntryActions({ folder, entry, historical }: EntryActionsProps) {
   const { kind, key } = entry;
   const name = displayName(key, folder.prefix);
   if (historical && kind !== "object") return null;
+  if (entry.deleted) {
+    const { hidden, onSelect } = undeleteItem(folder, [entry]);
+    return (
+      <IconButton icon={Undo2} hidden={hidden} label={`Undelete ${name}`} onClick={onSelect} />
+    );
+  }
   if (kind === "deleteMarker") {
     return (
       <IconButton
@@ -140,7 +208,8 @@ export function EntryActions({ folder, entry, historical }: EntryActionsProps) {
               label: "Rename",
               icon: Pencil,
               hidden: !mayMove(folder) || !may("s3:PutObject", folder),
-              onSelect: () => openDialog(<RenameDialog bucket={bucket} entry={entry} />),
+              onSelect: () =>
+                openBulkDialog((it) => <it.RenameDialog bucket={bucket} entry={entry} />),
             },
             ...bulkMenuItems(folder, [entry]),
           ]}
@@ -153,13 +222,17 @@ export function EntryActions({ folder, entry, historical }: EntryActionsProps) {
 export function SelectionBar({
   folder,
   entries,
+  historical,
   onClear,
 }: {
   folder: FolderRef;
   entries: Entry[];
+  historical: boolean;
   onClear: () => void;
 }) {
-  const existing = entries.filter(({ kind }) => kind !== "deleteMarker");
+  const existing = entries.filter((entry) => !isDeleted(entry));
+  // The other actions apply to current objects.
+  const items = historical ? [restoreItem(folder, entries)] : bulkMenuItems(folder, entries);
   const download = () =>
     downloadArchive(
       folder,
@@ -171,13 +244,13 @@ export function SelectionBar({
       <strong>{formatCount(entries.length)} selected</strong>
       <Button
         icon={Download}
-        hidden={!may("s3:GetObject", folder)}
+        hidden={historical || !may("s3:GetObject", folder)}
         disabled={existing.length === 0}
         onClick={download}
       >
         Download as ZIP
       </Button>
-      {bulkMenuItems(folder, entries).map(({ label, icon, hidden, onSelect }) => (
+      {items.map(({ label, icon, hidden, onSelect }) => (
         <Button key={label} icon={icon} hidden={hidden} onClick={onSelect}>
           {label}
         </Button>

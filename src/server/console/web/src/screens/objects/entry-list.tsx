@@ -1,8 +1,8 @@
 /** A virtual table of objects and folders: only the rows near the viewport are in the DOM. */
-import { FileX, Folder } from "lucide-preact";
+import { FileX, Folder, FolderX } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
-import type { Entry } from "../../api/listing";
+import { type Entry, isDeleted } from "../../api/listing";
 import { formatBytes, formatCount, plural } from "../../format";
 import { Badge, Loading, SortHeader, type SortOrder, sortRows, Time } from "../../ui";
 import { fileType } from "./file-types";
@@ -77,9 +77,8 @@ export function EntryList({ listing, prefix, selection, ...props }: EntryListPro
   const renderRow = (entry: Entry, index: number) => {
     const name = displayName(entry.key, prefix);
     const selected = selection?.keys.has(entry.key);
-    const Icon = { folder: Folder, deleteMarker: FileX, object: fileType(entry.key).icon }[
-      entry.kind
-    ];
+    const folder = entry.deleted ? FolderX : Folder;
+    const Icon = { folder, deleteMarker: FileX, object: fileType(entry.key).icon }[entry.kind];
     const toggle = ({ shiftKey }: MouseEvent) => {
       const anchor = shiftKey ? lastToggled.current : index;
       select(rows.slice(Math.min(anchor, index), Math.max(anchor, index) + 1), !selected);
@@ -104,13 +103,13 @@ export function EntryList({ listing, prefix, selection, ...props }: EntryListPro
         <td>
           <a
             class="icon-label entry-name"
-            data-kind={entry.kind}
+            data-kind={isDeleted(entry) ? "deleted" : entry.kind}
             href={props.entryHref(entry)}
             title={name}
           >
             <Icon />
             <span class="truncate">{name}</span>
-            {entry.kind === "deleteMarker" && <Badge>Deleted</Badge>}
+            {isDeleted(entry) && <Badge>Deleted</Badge>}
           </a>
         </td>
         <td class="entry-size right muted">{entry.kind === "object" && formatBytes(entry.size)}</td>

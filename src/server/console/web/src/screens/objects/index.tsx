@@ -7,7 +7,7 @@
 import { FolderOpen, FolderPlus, FolderUp, Plug, SearchX, Settings, Upload } from "lucide-preact";
 import { useState } from "preact/hooks";
 import { hasStatus } from "../../api/error";
-import { type Entry, listAsOf, listObjects } from "../../api/listing";
+import { type Entry, listAsOf, listObjects, listWithDeleted } from "../../api/listing";
 import { folderOf, type FolderRef } from "../../api/objects";
 import { visible } from "../../format";
 import { allowedTabs } from "../../navigation";
@@ -27,7 +27,7 @@ import {
 import { Home } from "../home";
 import { DeniedFolder } from "./denied-folder";
 import { DetailsPanel } from "./details";
-import { EntryActions, folderMenuItems, SelectionBar } from "./entry-actions";
+import { EntryActions, folderMenuItems, RestoreFolderButton, SelectionBar } from "./entry-actions";
 import { EntryList } from "./entry-list";
 import { NewFolderDialog } from "./folder-dialogs";
 import { PathBar } from "./path-bar";
@@ -87,7 +87,11 @@ function FolderActions({ folder, historical }: { folder: FolderRef; historical: 
       >
         Connect
       </Button>
-      {!historical && <CurrentFolderActions folder={folder} />}
+      {historical ? (
+        <RestoreFolderButton folder={folder} />
+      ) : (
+        <CurrentFolderActions folder={folder} />
+      )}
     </div>
   );
 }
@@ -131,9 +135,8 @@ function FolderContents({ folder }: { folder: FolderRef }) {
   const query = useListing(
     (signal) => {
       const options = { bucket, prefix: recursive ? prefix : prefix + search, recursive, signal };
-      return asOf || deleted
-        ? listAsOf(options, asOf ? Date.parse(asOf) : Infinity)
-        : listObjects(options);
+      if (asOf) return listAsOf(options, Date.parse(asOf));
+      return deleted ? listWithDeleted(options) : listObjects(options);
     },
     [search, recursive, deleted, asOf],
     ({ kind, key }) => {
@@ -160,13 +163,17 @@ function FolderContents({ folder }: { folder: FolderRef }) {
         : may("s3:PutObject", folder) && "Drop files or folders here to upload them."}
     </Empty>
   );
-  // Bulk actions apply to current objects, so a view of the past has no selection.
-  const selection = asOf ? undefined : { keys, onChange: setKeys };
-  const selected = query.data?.entries.filter(({ key }) => selection?.keys.has(key)) ?? [];
+  const selection = { keys, onChange: setKeys };
+  const selected = query.data?.entries.filter(({ key }) => keys.has(key)) ?? [];
   return (
     <div class="table-frame objects-list">
       {selected.length > 0 ? (
-        <SelectionBar folder={folder} entries={selected} onClear={() => setKeys(new Set())} />
+        <SelectionBar
+          folder={folder}
+          entries={selected}
+          historical={Boolean(asOf)}
+          onClear={() => setKeys(new Set())}
+        />
       ) : (
         <ViewBar folder={folder} />
       )}
