@@ -74,6 +74,12 @@ def new_policy(server, *statements):
     return name
 
 
+def new_user_with_denial(server, action, resource):
+    """Creates a user who may use S3, except for one action on one resource. Returns the name."""
+    rules = statement("Allow", ["s3:*"], "*"), statement("Deny", [action], resource)
+    return new_user(server, new_policy(server, *rules))[0]
+
+
 def new_service_account(owner, **kwargs):
     """Creates a service account. Returns its access key and secret key."""
     credentials = json.loads(owner.add_service_account(**kwargs))["credentials"]

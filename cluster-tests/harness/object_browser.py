@@ -1,11 +1,14 @@
 """Drives the console's object browser, and checks its effects through S3."""
 
 import concurrent.futures
+import datetime
 import io
 import urllib.parse
 import zipfile
 
 from playwright.sync_api import expect
+
+from harness.bulk import mark_time
 
 
 class Bucket:
@@ -26,9 +29,9 @@ class Bucket:
         return self.s3.get_object(Bucket=self.name, Key=key)["Body"].read()
 
     def contents(self):
-        """Returns the data of the first 1,000 objects by key."""
-        listed = self.s3.list_objects_v2(Bucket=self.name).get("Contents", [])
-        return {entry["Key"]: self.get(entry["Key"]) for entry in listed}
+        """Returns the data of all objects by key."""
+        pages = self.s3.get_paginator("list_objects_v2").paginate(Bucket=self.name)
+        return {entry["Key"]: self.get(entry["Key"]) for page in pages for entry in page.get("Contents", [])}
 
     def version_keys(self):
         """Returns the key of each version and delete marker."""
@@ -37,6 +40,26 @@ class Bucket:
 
     def open_uploads(self):
         return self.s3.list_multipart_uploads(Bucket=self.name).get("Uploads", [])
+
+
+def mark_iso_time():
+    """As `mark_time`, in ISO 8601."""
+    return datetime.datetime.fromtimestamp(mark_time() / 1000, datetime.UTC).isoformat(timespec="milliseconds")
+
+
+class DamagedBucket(Bucket):
+    """A versioned bucket that contained `GOOD` at `good_time`, and now contains `BAD`."""
+
+    GOOD = {"docs/a": b"a", "docs/b": b"b", "docs2": b"2", "kept/a": b"kept", "plan": b"good"}
+    BAD = {"kept/a": b"kept", "new": b"new", "plan": b"bad"}
+
+    def __init__(self, server):
+        super().__init__(server, self.GOOD, versioned=True)
+        self.good_time = mark_iso_time()
+        for key in self.GOOD.keys() - self.BAD.keys():
+            self.s3.delete_object(Bucket=self.name, Key=key)
+        for key, data in self.BAD.items() - self.GOOD.items():
+            self.put(key, data)
 
 
 def browse(console, bucket, **view):
