@@ -257,7 +257,10 @@ impl Rules {
         let times = versions.iter().map(|version| version.modified);
         let latest = times.fold(current.modified, Ord::max);
         if let Some(rule) = find_rule(0, current, &|rule| {
+            // A delete marker has size 0, which must not subject large objects to a rule for small ones.
+            let is_in_range = |version: &Version| rule.filter.matches_size(version.size);
             rule.is_purge_due(current, latest, clock)
+                && (!current.is_marker || versions.iter().all(is_in_range))
         }) {
             return rule.purge(versions);
         }

@@ -265,6 +265,9 @@ fn deleted_key_is_purged_only_while_an_old_marker_is_current() {
     assert_eq!(due(&rule, &history[1..], 6 * DAY - 1), []);
     assert_eq!(due(&rule, &history[1..], 6 * DAY), all);
     assert_eq!(due(&rule, &history, 99 * DAY), []);
+    let mut for_small_objects = rule.clone();
+    for_small_objects.filter.smaller_than = Some(10);
+    assert_eq!(due(&for_small_objects, &history[1..], 6 * DAY), []);
     assert_eq!(Rules::from(vec![rule]).version_prefixes(), [""]);
 }
 
