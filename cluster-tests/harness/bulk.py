@@ -35,7 +35,9 @@ def paused(server):
 class BulkApi:
     """The routes of bulk jobs. `caller` holds the credentials and headers of its requests."""
 
-    def __init__(self, server, **caller):
+    def __init__(self, server, token=None, **caller):
+        if token:
+            caller["headers"] = {"x-amz-security-token": token}
         self.server, self.caller = server, caller
 
     def call(self, method, route="", document=None, query="", code=200):

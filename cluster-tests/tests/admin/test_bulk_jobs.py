@@ -82,14 +82,19 @@ def test_restore_keeps_attributes_encryption_and_etag(server):
 
     def describe(key):
         head = s3.head_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED")
-        head |= dict.fromkeys(["ResponseMetadata", "LastModified", "VersionId"])
-        return head, get_tags(s3, bucket, key), server.raw_request("HEAD", f"/{bucket}/{key}")[0]
+        head |= dict.fromkeys(["ResponseMetadata", "LastModified", "VersionId"] + ["ETag"] * (key == "kms"))
+        return head | {
+            "tags": get_tags(s3, bucket, key),
+            "anonymous": server.raw_request("HEAD", f"/{bucket}/{key}")[0],
+        }
 
     expected, time_ms = {key: describe(key) for key in list_keys(s3, bucket)}, mark_time()
     for key in expected:
         put(s3, bucket, key, b"data")
     BulkApi(server).run(job_request(bucket, "restore", timeMs=time_ms), written=4)
-    assert {key: describe(key) for key in expected} == expected
+    for key in expected:
+        # An object without a checksum gains one.
+        assert describe(key).items() >= expected[key].items()
 
 
 def test_reversible_job_never_replaces_a_null_version(server):
@@ -183,20 +188,23 @@ def test_job_stops_when_its_rights_are_revoked_and_resumes_with_new_ones(server,
 def test_jobs_are_private_and_limited_by_the_policy_of_their_key(server):
     s3, bucket = filled_bucket(server, "a", "b", "c")
     (name, _), (other, _) = new_user(server, "readwrite"), new_user(server, "writeonly")
-    limits = policy(statement("Allow", "s3:*", "*"), statement("Deny", "s3:DeleteObject", f"{bucket}/b"))
+    limits = policy(
+        statement("Allow", "s3:*", "*"), statement("Deny", ["s3:DeleteObject", "s3:GetObject"], f"{bucket}/b")
+    )
     key, secret = new_service_account(admin(server, name, SECRET), policy=limits)
     owner, limited = BulkApi(server, user=name, secret=SECRET), BulkApi(server, user=key, secret=secret)
     stranger, request = BulkApi(server, user=other, secret=SECRET), job_request(bucket, "delete", mode="current")
     stranger.start(request, code=403)
     stranger.call("POST", "/preview", request, code=403)
 
-    job = limited.run(request, "stopped")
+    job = limited.run(transfer("copy", bucket, "", server.bucket(), ""), "stopped", written=2)
+    limited.wait(limited.control("resume", job, "continueOnError=true&"), "incomplete", failed=1, written=2, scanned=3)
+    job = limited.run(request, "stopped", deleted=2)
     limited.wait(limited.control("resume", job, "continueOnError=true&"), "incomplete", failed=1, deleted=2)
     assert list_keys(s3, bucket) == ["b"]
 
     job = owner.run(request)
-    assert len(owner.call("GET")["jobs"]) == 2 and SECRET not in json.dumps(job)
-    admin(server).user_remove(other)
+    assert len(owner.call("GET")["jobs"]) == 3 and SECRET not in json.dumps(job)
     limited.status(job, code=404)
     admin(server).user_remove(name)
     for user, api in (other, stranger), (name, owner):
@@ -254,7 +262,7 @@ def test_undo_applies_once_to_each_key_when_its_node_is_killed():
         lab.wait_healed()
         s3, bucket = filled_bucket(first, is_versioned=True)
         for body in b"old", b"new":
-            create_items(s3.put_object, bucket, Body=body)
+            create_items(s3.put_object, bucket, Body=body, ServerSideEncryption="aws:kms")
         job, kind = BulkApi(first).start(job_request(bucket, "undo", last=1)), Job(first, "bulk")
         wait_until(
             "the job has written", lambda: s3.get_object(Bucket=bucket, Key="0100")["Body"].read() == b"old", 120

@@ -256,6 +256,9 @@ pub struct BulkProgress {
     pub after: String,
     /// The finished keys.
     pub counts: BulkCounts,
+    /// Those of them that follow `after`, and that the job counts again when it resumes.
+    #[serde(default)]
+    pub ahead: BulkCounts,
     /// The first keys that were skipped or failed, at most 100.
     pub problems: Vec<KeyResult>,
     /// Why the job has stopped, or is retrying.

@@ -38,6 +38,22 @@ fn version_id(version: &ListedVersion) -> Option<&str> {
 }
 
 impl VersionCopy<'_> {
+    /// Returns whether a version of the destination has the source's data. With SSE-KMS, every copy
+    /// has another ETag, but the same checksum.
+    pub(crate) async fn has_same_data(&self, other: &ListedVersion) -> Result<bool, Error> {
+        if other.is_delete_marker || other.size != self.source.size {
+            return Ok(false);
+        }
+        if other.etag == self.source.etag {
+            return Ok(true);
+        }
+        let first = self.from.describe(version_id(self.source)).await?;
+        let second = self.to.describe(version_id(other)).await?;
+        Ok(!(first.etag_is_md5 && second.etag_is_md5)
+            && first.checksum.is_some()
+            && first.checksum == second.checksum)
+    }
+
     /// Returns whether another version of the source's key has the same attributes.
     pub(crate) async fn has_same_attributes(&self, other: &ListedVersion) -> Result<bool, Error> {
         let first = self

@@ -1,16 +1,14 @@
 //! Carries out the plan for one key.
 
 use admin_types::bulk::{BulkAction, BulkRequest, Destination, KeyOutcome, KeyResult};
-use cluster_state::{Bucket, ClusterState};
+use cluster_state::{Bucket, ClusterState, Encryption};
 use http::{HeaderMap, HeaderValue};
 use s3_client::{Error, ListKind, ListQuery, ListedVersion, RemoteKey, S3Client, set_header};
 use s3_types::{IF_MODIFIED_AT, IF_VERSIONED, iso8601};
 
 use crate::copy::{VersionCopy, WriteCheck};
 use crate::failure::KeyError;
-use crate::plan::{
-    CHANGED, Change, Collision, KeyHistory, OLDER_VERSIONS_MAX, Plan, Planner, has_same_data,
-};
+use crate::plan::{CHANGED, Change, KeyHistory, OLDER_VERSIONS_MAX, Plan, Planner};
 use crate::scan::list_query;
 
 /// The number of keys in progress. Their commits share drive syncs.
@@ -73,8 +71,8 @@ impl Executor<'_> {
         let skip = |reason| (problem_result(history, KeyOutcome::Skipped, reason), None);
         let change = match self.planner.plan(history) {
             Plan::Unchanged => return (change_result(history, None), None),
-            Plan::Done(change) => return (change_result(history, Some(change)), None),
-            Plan::Skip => return skip(CHANGED),
+            Plan::AlreadyDeleted => return (change_result(history, Some(Change::Delete)), None),
+            Plan::Skip | Plan::Verify(_) => return skip(CHANGED),
             Plan::Apply(change) => change,
         };
         let is_excluded = |bucket: &Bucket| bucket.is_excluded_from_versioning(&current.key);
@@ -84,11 +82,14 @@ impl Executor<'_> {
             return skip("The key is excluded from versioning.");
         }
         // This keeps a repeated restore from storing everything again.
+        let uses_kms = |bucket: &Bucket| matches!(bucket.encryption, Some(Encryption::SseKms(_)));
         if let Change::Revert(target) = change
-            && has_same_data(current, target)
+            && (current.etag == target.etag || self.test_bucket(&self.request.bucket, uses_kms))
         {
             let copy = self.new_copy(target, self.source_key(target));
-            if copy.has_same_attributes(current).await.unwrap_or(false) {
+            if copy.has_same_data(current).await.unwrap_or(false)
+                && copy.has_same_attributes(current).await.unwrap_or(false)
+            {
                 return (change_result(history, None), None);
             }
         }
@@ -96,8 +97,16 @@ impl Executor<'_> {
     }
 
     pub(crate) async fn apply(&self, history: &KeyHistory) -> Result<KeyResult, KeyError> {
-        let (result, change) = self.preview(history).await;
         let current = &history.current;
+        if let Plan::Verify(target) = self.planner.plan(history)
+            && self
+                .new_copy(target, self.source_key(target))
+                .has_same_data(current)
+                .await?
+        {
+            return Ok(change_result(history, Some(Change::Revert(target))));
+        }
+        let (result, change) = self.preview(history).await;
         match (change, self.request.action.destination()) {
             (Some(Change::Revert(target)), _) => {
                 self.replace(&self.new_copy(target, self.source_key(target)), current)
@@ -157,6 +166,14 @@ impl Executor<'_> {
         Ok(headers)
     }
 
+    async fn is_own_copy(
+        &self,
+        copy: &VersionCopy<'_>,
+        found: &ListedVersion,
+    ) -> Result<bool, Error> {
+        Ok(self.planner.may_be_own_copy(found, copy.source) && copy.has_same_data(found).await?)
+    }
+
     /// Writes a copy in place of `expected`.
     async fn replace(
         &self,
@@ -167,7 +184,7 @@ impl Executor<'_> {
         // An earlier attempt can have succeeded without a response.
         if matches!(result, Err(KeyError::Skipped(_)))
             && let Some(current) = find_current(copy.to).await?
-            && self.planner.is_own_copy(&current, copy.source)
+            && self.is_own_copy(copy, &current).await?
         {
             return Ok(());
         }
@@ -192,10 +209,11 @@ impl Executor<'_> {
         match copy.write(&self.conditions(None)?).await {
             Err(skipped @ KeyError::Skipped(_)) => {
                 let existing = find_current(to).await?.ok_or(skipped)?;
-                match self.planner.resolve_collision(&existing, source) {
-                    Collision::Done => {}
-                    Collision::Replace => self.replace(&copy, &existing).await?,
-                    Collision::Skip(reason) => return Err(KeyError::Skipped(reason)),
+                if !self.is_own_copy(&copy, &existing).await? {
+                    self.planner
+                        .check_replaceable(&existing)
+                        .map_err(KeyError::Skipped)?;
+                    self.replace(&copy, &existing).await?;
                 }
             }
             result => result?,

@@ -40,7 +40,7 @@ impl<'a> Pass<'a> {
     ) -> Self {
         let batches = stream::unfold(walk, |mut walk| async move {
             let result = walk.advance().await;
-            Some(((result, walk.progress.clone()), walk))
+            Some(((result, walk.checkpoint()), walk))
         });
         Self {
             cluster_state,
@@ -63,7 +63,7 @@ impl<'a> Pass<'a> {
         };
         self.is_batch_running = false;
         let before = self.progress.counts;
-        progress.advance(reached.counts.scanned - before.scanned);
+        progress.advance(reached.counts.scanned.saturating_sub(before.scanned));
         progress.record_errors(
             reached.counts.failed - before.failed,
             "keys failed; see `sarsen job status`",

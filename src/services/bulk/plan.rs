@@ -46,22 +46,11 @@ pub(crate) enum Plan<'a> {
     Unchanged,
     /// The key changed after the cutoff.
     Skip,
-    /// The job made this change after its last checkpoint.
-    Done(Change<'a>),
+    /// The job has deleted the key since its last checkpoint.
+    AlreadyDeleted,
+    /// The job has restored this version if the current one has the same data. Otherwise skip.
+    Verify(&'a ListedVersion),
     Apply(Change<'a>),
-}
-
-/// What to do about an object at the destination of a copy.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Collision {
-    /// It is the job's own copy.
-    Done,
-    Replace,
-    Skip(&'static str),
-}
-
-pub(crate) fn has_same_data(first: &ListedVersion, second: &ListedVersion) -> bool {
-    !first.is_delete_marker && first.etag == second.etag && first.size == second.size
 }
 
 impl Planner<'_> {
@@ -77,9 +66,11 @@ impl Planner<'_> {
         version.modified.as_millis() > self.cutoff_ms
     }
 
-    /// Returns whether `version` can be the job's copy of `source`.
-    pub(crate) fn is_own_copy(self, version: &ListedVersion, source: &ListedVersion) -> bool {
-        version.modified.as_millis() > self.started_ms && has_same_data(version, source)
+    /// Returns whether `version` is the job's copy of `source`, provided that their data is equal.
+    pub(crate) fn may_be_own_copy(self, version: &ListedVersion, source: &ListedVersion) -> bool {
+        version.modified.as_millis() > self.started_ms
+            && !version.is_delete_marker
+            && version.size == source.size
     }
 
     pub(crate) fn begin_history(self, current: ListedVersion) -> KeyHistory {
@@ -124,10 +115,10 @@ impl Planner<'_> {
         let current = &history.current;
         match change {
             Change::Revert(target) if target.id == current.id => Plan::Unchanged,
-            Change::Revert(target) if self.is_own_copy(current, target) => Plan::Done(change),
+            Change::Revert(target) if self.may_be_own_copy(current, target) => Plan::Verify(target),
             Change::Delete if current.is_delete_marker => {
                 if current.modified.as_millis() > self.started_ms {
-                    Plan::Done(change)
+                    Plan::AlreadyDeleted
                 } else {
                     Plan::Unchanged
                 }
@@ -168,23 +159,18 @@ impl Planner<'_> {
         }
     }
 
-    pub(crate) fn resolve_collision(
-        self,
-        existing: &ListedVersion,
-        source: &ListedVersion,
-    ) -> Collision {
-        if self.is_own_copy(existing, source) {
-            Collision::Done
-        } else if !self
+    /// Fails with the reason if a copy must not replace the object at its destination.
+    pub(crate) fn check_replaceable(self, existing: &ListedVersion) -> Result<(), &'static str> {
+        if !self
             .action
             .destination()
             .is_some_and(|destination| destination.overwrite)
         {
-            Collision::Skip("The destination exists.")
+            Err("The destination exists.")
         } else if self.is_after_cutoff(existing) {
-            Collision::Skip("The destination has changed in the meantime.")
+            Err("The destination has changed in the meantime.")
         } else {
-            Collision::Replace
+            Ok(())
         }
     }
 }
@@ -210,7 +196,7 @@ mod tests {
         ListedVersion {
             id: text.to_owned(),
             is_delete_marker: data == "-",
-            etag: data.replace('-', ""),
+            size: data.bytes().map(u64::from).sum(),
             modified: Timestamp::from_millis(time.parse().unwrap()),
             ..ListedVersion::default()
         }
@@ -226,7 +212,7 @@ mod tests {
             let plan = match planner.plan(&history) {
                 Plan::Apply(Change::Revert(target)) => target.id.clone(),
                 Plan::Apply(change) => format!("{change:?}"),
-                Plan::Done(_) => "Done".to_owned(),
+                Plan::Verify(target) => format!("Verify {}", target.id),
                 plan => format!("{plan:?}"),
             };
             assert_eq!(plan, *expected, "{listing}");
@@ -258,8 +244,8 @@ mod tests {
     #[test]
     fn repeated_work_is_recognized_and_later_changes_are_kept() {
         let cases = [
-            ("a61 b30 a10", "Done"),
-            ("-61 b30", "Done"),
+            ("a61 b30 a10", "Verify a10"),
+            ("-61 b30", "AlreadyDeleted"),
             ("c51 b30 a10", "Skip"),
             ("c70 a61 b30 a10", "Skip"),
             ("-70 a61 b30 a10", "Skip"),
@@ -299,7 +285,7 @@ mod tests {
                 ("b40 -35 a10", "Unchanged"),
                 ("-40", "Unchanged"),
                 ("-55 a10", "Unchanged"),
-                ("a61 -40 a10", "Done"),
+                ("a61 -40 a10", "Verify a10"),
             ],
         );
     }
@@ -320,21 +306,24 @@ mod tests {
     }
 
     #[test]
-    fn move_accepts_only_its_own_copy_in_place_of_a_write() {
-        let resolve = |overwrite, existing| {
+    fn move_neither_trusts_an_earlier_destination_nor_replaces_a_later_one() {
+        for overwrite in [false, true] {
             let destination = Destination {
                 bucket: String::new(),
                 strip_prefix: String::new(),
                 prefix: String::new(),
                 overwrite,
             };
-            planner(&BulkAction::Move { destination })
-                .resolve_collision(&version(existing), &version("a10"))
-        };
-        assert_eq!(resolve(false, "a61"), Collision::Done);
-        assert_eq!(resolve(true, "a40"), Collision::Replace);
-        // An opposite move may be about to delete an older object with the same data.
-        assert!(matches!(resolve(false, "a40"), Collision::Skip(_)));
-        assert!(matches!(resolve(true, "b61"), Collision::Skip(_)));
+            let action = BulkAction::Move { destination };
+            let planner = planner(&action);
+            assert!(planner.may_be_own_copy(&version("a61"), &version("a10")));
+            // An opposite move may be about to delete it.
+            assert!(!planner.may_be_own_copy(&version("a60"), &version("a10")));
+            assert_eq!(
+                planner.check_replaceable(&version("b50")).is_ok(),
+                overwrite
+            );
+            assert!(planner.check_replaceable(&version("b51")).is_err());
+        }
     }
 }

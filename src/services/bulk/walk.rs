@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use admin_types::bulk::{BulkProgress, BulkState, KeyOutcome, KeyResult};
+use admin_types::bulk::{BulkAction, BulkCounts, BulkProgress, BulkState, KeyOutcome, KeyResult};
 use futures_util::{FutureExt, StreamExt, stream};
 
 use crate::execute::{CONCURRENT_KEYS, Executor, change_result, problem_result};
@@ -30,17 +30,44 @@ pub(crate) struct Walk<'a> {
     scanner: Scanner<'a>,
     /// The listed keys from the first unfinished one on.
     pending: VecDeque<PendingKey>,
-    pub(crate) progress: BulkProgress,
+    /// Covers no pending key.
+    progress: BulkProgress,
 }
 
 impl<'a> Walk<'a> {
-    pub(crate) fn new(executor: &'a Executor<'a>, progress: BulkProgress) -> Self {
+    pub(crate) fn new(executor: &'a Executor<'a>, mut progress: BulkProgress) -> Self {
+        let ahead = std::mem::take(&mut progress.ahead);
+        let counts = progress.counts;
+        progress.counts = BulkCounts {
+            scanned: counts.scanned.saturating_sub(ahead.scanned),
+            written: counts.written.saturating_sub(ahead.written),
+            deleted: counts.deleted.saturating_sub(ahead.deleted),
+            bytes: counts.bytes.saturating_sub(ahead.bytes),
+            ..counts
+        };
         Self {
             executor,
             scanner: Scanner::new(executor.request, executor.planner, &progress.after),
             pending: VecDeque::new(),
             progress,
         }
+    }
+
+    /// Returns the checkpoint. It also counts the changed keys that follow an unfinished one.
+    pub(crate) fn checkpoint(&self) -> BulkProgress {
+        let mut progress = self.progress.clone();
+        let action = &self.executor.request.action;
+        let is_listed_again =
+            !matches!(action, BulkAction::Delete { .. } | BulkAction::Move { .. });
+        for result in self.pending.iter().filter_map(|key| key.result.as_ref()) {
+            if matches!(result.outcome, KeyOutcome::Written | KeyOutcome::Deleted) {
+                progress.counts.record(result);
+                if is_listed_again {
+                    progress.ahead.record(result);
+                }
+            }
+        }
+        progress
     }
 
     /// Processes one batch, and returns the job's state. After an error, no key has been passed over.

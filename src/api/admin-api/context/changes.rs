@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use cluster_state::{
-    AssignMode, BucketSetting, Command, IdentityChange, PolicyTarget, ReplicationChange,
-    SettingsChange, State,
+    AssignMode, BucketSetting, BulkChange, Command, IdentityChange, PolicyTarget,
+    ReplicationChange, SettingsChange, State,
 };
 use settings::Settings;
 
@@ -25,6 +25,15 @@ pub(super) fn describe(command: &Command, before: &State) -> Option<String> {
             let lines = Settings::from_stored(&revision.text).describe_changes(&old);
             (!lines.is_empty()).then(|| format!("set {}", lines.join(", ")))?
         }
+        Command::BulkJob { id, change, .. } => match &**change {
+            BulkChange::Start { request, .. } => format!(
+                "start bulk job {id:016x} in bucket {}: {} on {:?}",
+                request.bucket,
+                serde_json::to_string(&request.action).ok()?,
+                request.paths
+            ),
+            _ => return None,
+        },
         Command::SetBucketQuota { name, quota } => {
             format!("set quota of bucket {name}: size={}", limit(*quota))
         }
