@@ -10,7 +10,7 @@ import {
   Settings,
   Users,
 } from "lucide-preact";
-import { mayAny, type Scope } from "./session";
+import { may, mayAny, type Scope } from "./session";
 
 export interface Tab {
   /** The second segment of the route. */
@@ -18,6 +18,8 @@ export interface Tab {
   label: string;
   /** The tab is offered if the user may perform any of these. Its URL always opens it. */
   actions?: readonly string[];
+  /** An action that is needed in addition. */
+  alsoNeeds?: string;
   /** Further words by which the command palette finds the tab. */
   keywords?: string;
 }
@@ -79,9 +81,15 @@ export const TABS = {
       id: "keys",
       label: "Access keys",
       actions: ["admin:ListUsers"],
+      alsoNeeds: "admin:ListServiceAccounts",
       keywords: "service accounts",
     },
-    { id: "sessions", label: "Sessions", actions: ["admin:ListUsers"] },
+    {
+      id: "sessions",
+      label: "Sessions",
+      actions: ["admin:ListUsers"],
+      alsoNeeds: "admin:ListServiceAccounts",
+    },
     {
       id: "providers",
       label: "Providers",
@@ -171,7 +179,10 @@ export type Section = keyof typeof TABS;
 /** Returns the tabs to offer. Those of a bucket need its scope. */
 export function allowedTabs(section: string, scope?: Scope): Tab[] {
   const tabs: readonly Tab[] = TABS[section as Section] ?? [];
-  return tabs.filter(({ actions }) => !actions || mayAny(actions, scope));
+  return tabs.filter(
+    ({ actions, alsoNeeds }) =>
+      (!actions || mayAny(actions, scope)) && (!alsoNeeds || may(alsoNeeds, scope)),
+  );
 }
 
 export interface Destination {

@@ -9,7 +9,6 @@ import {
 } from "./copy";
 import { hasStatus, ignoreStatus } from "./error";
 import { headObject, type ObjectHead, type ObjectRef } from "./objects";
-import { childText } from "./xml";
 
 const CHANGED_MESSAGE =
   "The object has changed since it was shown. Close this dialog, refresh, and edit it again.";
@@ -39,19 +38,12 @@ export function activeRetention({ headers }: ObjectHead) {
   return Date.parse(until) > Date.now() ? { mode, until } : undefined;
 }
 
-/** Returns the canned ACL that equals an object's grants to groups, if the user may read them. */
-async function fetchCannedAcl(object: ObjectRef): Promise<string | undefined> {
+/** Returns whether an object's ACL is `public-read`. False if the user may not read it. */
+async function hasPublicAcl(object: ObjectRef): Promise<boolean> {
   const response = await s3("GET", { ...object, query: { acl: "" } }).catch(ignoreStatus(403));
-  const grants = [...(response?.xml?.querySelectorAll("Grant") ?? [])];
-  const has = (group: string, permission: string) =>
-    grants.some(
-      (grant) =>
-        grant.querySelector("URI")?.textContent?.endsWith(group) &&
-        childText(grant, "Permission") === permission,
-    );
-  if (has("AllUsers", "READ"))
-    return has("AllUsers", "WRITE") ? "public-read-write" : "public-read";
-  return has("AuthenticatedUsers", "READ") ? "authenticated-read" : undefined;
+  return [...(response?.xml?.querySelectorAll("URI") ?? [])].some((uri) =>
+    uri.textContent?.endsWith("/AllUsers"),
+  );
 }
 
 /**
@@ -63,7 +55,7 @@ export async function replaceMetadata(
   shown: ObjectHead,
   content: Record<string, string>,
 ): Promise<void> {
-  const [head, acl] = await Promise.all([headObject(object), fetchCannedAcl(object)]);
+  const [head, isPublic] = await Promise.all([headObject(object), hasPublicAcl(object)]);
   // A change of metadata alone leaves the ETag as it is.
   const fingerprint = (it: ObjectHead) =>
     JSON.stringify(pickHeaders(it, ["etag", ...CONTENT_HEADERS]));
@@ -75,7 +67,7 @@ export async function replaceMetadata(
   if (head.headers["x-amz-object-lock-legal-hold"] === "ON")
     kept.push("x-amz-object-lock-legal-hold");
   const storage = pickHeaders(head, kept);
-  if (acl) storage["x-amz-acl"] = acl;
+  if (isPublic) storage["x-amz-acl"] = "public-read";
   try {
     await writeCopy(object, head, object, {
       storage,
