@@ -23,9 +23,8 @@ def test_route_tables_cover_every_route():
     # PostObject is signed in the form and authorized as PutObject; see test_post_object.py.
     assert_equal(set(names) - {"PostObject"}, {row[0] for row in S3}, "S3 operations in the route table")
     sources = [source(path) for path in sorted((ROOT / "src/api/admin-api").rglob("*.rs")) if path.name != "tests.rs"]
-    served = re.findall(r'\("(GET|PUT|POST|DELETE|HEAD)", "([^"]+)"\)', "".join(sources))
-    # These share one match arm.
-    served += [("POST", "update"), ("POST", "update/start")]
+    arms = re.findall(r'\("(GET|PUT|POST|DELETE|HEAD)", "([^"]+(?:" \| "[^"]+)*)"\)', "".join(sources))
+    served = [(method, path) for method, paths in arms for path in paths.split('" | "')]
     # These routes have path parameters.
     served += [("POST", "heal/none"), ("POST", "revoke-tokens/builtin"), ("GET", "idp-config/openid")]
     served += [(method, "idp-config/openid/none") for method in ("GET", "PUT", "POST", "DELETE")]
