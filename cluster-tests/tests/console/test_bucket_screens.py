@@ -7,6 +7,7 @@ from playwright.sync_api import expect
 
 from harness import MIB, assert_error, wait_until
 from harness.browser import run_shell
+from harness.cli import client_and_bucket
 from harness.iam import new_user, policy, statement
 from harness.lifecycle import EXPIRY_SECONDS, PAST, put_rules, rule
 from harness.s3 import list_keys, versioned_bucket
@@ -171,6 +172,19 @@ def test_lifecycle_rule_is_previewed_before_it_is_saved(server, console):
     console.click("Remove scratch")
     console.submit("Remove rule")
     assert rules() == [{**other, "Status": "Disabled"}]
+
+
+def test_editing_a_lifecycle_rule_keeps_its_actions_for_all_versions(server, console):
+    mc, bucket, path = client_and_bucket(server)
+    flags = "--id all --expire-days 3 --expire-all-object-versions --purge-deleted-days 2"
+    mc("ilm", "rule", "add", path, *flags.split())
+    console.goto(f"/bucket/lifecycle?bucket={bucket}")
+    console.click("Edit all")
+    console.fill("Days", "4")
+    console.click("Preview")
+    console.submit("Save rule")
+    console.expect_text("Delete all versions after 4 days")
+    console.expect_text("Delete all versions of deleted objects after 2 days")
 
 
 def test_incomplete_upload_is_aborted(server, console):

@@ -237,7 +237,6 @@ function RuleDialog({ bucket, stored }: { bucket: string; stored?: Rule }) {
 }
 
 function addCommand(bucket: string, rule: Rule): string | undefined {
-  if (rule.allVersions || rule.deletedDays) return undefined;
   // The CLI has no way to escape its separators.
   if (rule.tags.some(({ key, value }) => /[=&]/.test(key) || value.includes("&"))) return undefined;
   return command(
@@ -248,6 +247,8 @@ function addCommand(bucket: string, rule: Rule): string | undefined {
     ...option("size-gt", rule.largerThan),
     ...option("size-lt", rule.smallerThan),
     ...option("expire-days", rule.days),
+    rule.allVersions === "true" && "--expire-all-object-versions",
+    ...option("purge-deleted-days", rule.deletedDays),
     ...option("expiry-date", rule.date),
     rule.markers === "true" && "--expire-delete-marker",
     ...option("noncurrent-expire-days", rule.noncurrentDays),
