@@ -144,6 +144,9 @@ impl ProviderArgs {
             format!("{:<14} {}{origin}", setting.key, setting.value)
         };
         let lines: Vec<String> = config.info.iter().map(line).collect();
+        if lines.is_empty() {
+            return session.output.print(json, "Not configured.");
+        }
         session.output.print(json, lines.join("\n"))
     }
 }
