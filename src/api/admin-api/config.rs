@@ -119,7 +119,7 @@ impl ConfigOp {
                 }
                 update_settings(ctx, |settings| settings.reset(&text).map_err(config_error)).await
             }
-            Self::Help(subsystem, key, variables) => help(&subsystem, &key, variables),
+            Self::Help(subsystem, key, variables) => help(&subsystem, &key, variables, ctx),
             Self::History(count) => history(count, ctx).await,
             Self::ClearHistory(revision) => {
                 propose(SettingsChange::ClearHistory(revision), ctx).await?;
@@ -344,7 +344,12 @@ async fn history(count: usize, ctx: &AdminContext) -> Result<AdminResponse, S3Er
         .await
 }
 
-fn help(subsystem: &str, key: &str, variables: bool) -> Result<AdminResponse, S3Error> {
+fn help(
+    subsystem: &str,
+    key: &str,
+    variables: bool,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
     if subsystem.is_empty() {
         let subsystem = |def: &'static Group| KeyHelp {
             key: def.name.to_owned(),
@@ -373,12 +378,18 @@ fn help(subsystem: &str, key: &str, variables: bool) -> Result<AdminResponse, S3
         kind: key.kind.to_owned(),
         description: key.help(),
         optional: !key.is_required(),
-        label: key.label(),
+        // `mc` rejects a response with fields that it does not know.
+        label: if ctx.is_console {
+            key.label()
+        } else {
+            String::new()
+        },
         default_text: match (key.default, key.if_unset) {
+            _ if !ctx.is_console => String::new(),
             ("", text) if text != "none" && !key.is_required() => text.replace('`', ""),
             (value, _) => value.to_owned(),
         },
-        compatibility_only: key.is_compatibility_only,
+        compatibility_only: ctx.is_console && key.is_compatibility_only,
         multiple_targets: section.subsystem.has_targets(),
     };
     json_response(&ConfigHelp {

@@ -33,11 +33,14 @@ pub struct KeyHelp {
     pub description: String,
     /// Whether the setting may be omitted.
     pub optional: bool,
-    /// The label in a form. Not in MinIO.
+    /// The label in a form. Only for the console.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub label: String,
-    /// The default value, or a description of what applies without a value. Not in MinIO.
+    /// The default value, or a description of what applies without a value. Only for the console.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub default_text: String,
-    /// Whether the setting offers no choice, so that a form can omit it. Not in MinIO.
+    /// Whether the setting offers no choice, so that a form can omit it. Only for the console.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub compatibility_only: bool,
     /// Whether the subsystem can have named targets.
     pub multiple_targets: bool,
