@@ -60,6 +60,8 @@ pub struct AdminContext {
     pub(crate) session_token: String,
     /// Whether the console gateway built the request. Its bodies are then not encrypted.
     pub(crate) is_console: bool,
+    /// See [`s3_types::has_strict_parser`].
+    pub(crate) has_strict_parser: bool,
     /// The request body.
     pub body: Bytes,
     /// What the request has proposed, for the logs.

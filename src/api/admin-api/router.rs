@@ -171,6 +171,7 @@ impl AdminHandler {
             connection: Arc::clone(connection),
             secret,
             is_console,
+            has_strict_parser: s3_types::has_strict_parser(&parts.headers),
             body,
             changes: changes.clone(),
             slot: slot.as_ref().map_or_else(Weak::new, Arc::downgrade),

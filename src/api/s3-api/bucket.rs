@@ -289,7 +289,11 @@ pub(crate) fn get_encryption(
         bucket_key: None,
     });
     let encryption = iam::bucket_encryption(&req.bucket(&op.bucket)?).or(server_default);
-    let encryption = encryption.ok_or(ErrorCode::ServerSideEncryptionConfigurationNotFoundError)?;
+    let mut encryption =
+        encryption.ok_or(ErrorCode::ServerSideEncryptionConfigurationNotFoundError)?;
+    if req.hints.has_strict_parser {
+        encryption.bucket_key = None;
+    }
     let document = s3_types::encryption_configuration(&encryption);
     Ok(S3Response::xml(StatusCode::OK, document))
 }

@@ -1,8 +1,20 @@
 //! Helpers that read header values.
 
 use http::HeaderMap;
+use http::header::USER_AGENT;
 
 use crate::error::S3Error;
+
+/// Returns whether the client is minio-java before 8.6, which rejects some valid documents.
+pub fn has_strict_parser(headers: &HeaderMap) -> bool {
+    let agent = headers
+        .get(USER_AGENT)
+        .and_then(|agent| agent.to_str().ok());
+    let version = agent.and_then(|agent| agent.split_once("minio-java/"));
+    // A repackaged SDK reports the version `dev`, which counts as old.
+    let parse = |number: &str| number.parse::<u32>().unwrap_or(0);
+    version.is_some_and(|(_, version)| version.split('.').map(parse).lt([8_u32, 6]))
+}
 
 /// Returns a header's value, joining repeated headers with commas (RFC 9110, section 5.3). Fails if
 /// it is not UTF-8.

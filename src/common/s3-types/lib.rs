@@ -70,6 +70,7 @@ pub use encryption::{
 };
 pub use error::{ErrorCode, S3Error};
 pub use form::{Form, FormFile};
+pub use header_value::has_strict_parser;
 pub use notification::{
     EventFilter, EventName, Listen, ListenToBucket, NotificationRule, notification_configuration,
     parse_notification, write_event_filter,

@@ -334,6 +334,13 @@ pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse
 /// Lists the service accounts of one user.
 pub(crate) async fn list(user: Option<&str>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
     let accounts = accounts_of_user(user.unwrap_or(ctx.parent_user()), ctx);
+    if ctx.has_strict_parser {
+        let brief = |key: &AccessKeyInfo| json!({ "accessKey": key.access_key, "expiration": key.expiration });
+        let accounts = Vec::from_iter(accounts.iter().map(brief));
+        return ctx
+            .encrypted_json_response(&json!({ "accounts": accounts }))
+            .await;
+    }
     ctx.encrypted_json_response(&ServiceAccountList { accounts })
         .await
 }

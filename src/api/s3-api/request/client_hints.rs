@@ -1,7 +1,6 @@
 //! The request headers that only determine the form of responses.
 
 use http::HeaderMap;
-use http::header::USER_AGENT;
 
 /// The header with the minimum size of objects for lifecycle transitions.
 pub(crate) const TRANSITION_MINIMUM: &str = "x-amz-transition-default-minimum-object-size";
@@ -11,7 +10,7 @@ pub(crate) const VARIES_BY_CLASS: &str = "varies_by_storage_class";
 /// What a client expects of responses.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ClientHints {
-    /// Whether the client is minio-java before 8.6, which rejects some valid documents.
+    /// See [`s3_types::has_strict_parser`].
     pub(crate) has_strict_parser: bool,
     /// Whether [`TRANSITION_MINIMUM`] is [`VARIES_BY_CLASS`].
     pub(crate) transition_minimum_varies: bool,
@@ -19,18 +18,8 @@ pub(crate) struct ClientHints {
 
 impl ClientHints {
     pub(crate) fn parse(headers: &HeaderMap) -> Self {
-        let agent = headers
-            .get(USER_AGENT)
-            .and_then(|agent| agent.to_str().ok());
-        let version = agent.and_then(|agent| agent.split_once("minio-java/"));
         Self {
-            has_strict_parser: version.is_some_and(|(_, version)| {
-                // A repackaged SDK reports the version `dev`, which counts as old.
-                let numbers = version
-                    .split('.')
-                    .map(|number| number.parse::<u32>().unwrap_or(0));
-                numbers.lt([8_u32, 6])
-            }),
+            has_strict_parser: s3_types::has_strict_parser(headers),
             transition_minimum_varies: headers
                 .get(TRANSITION_MINIMUM)
                 .is_some_and(|value| value == VARIES_BY_CLASS),
