@@ -96,14 +96,19 @@ require_brokers() {
     require_server 'command -v redis-server' redis-server redis-server
     require_server 'ls /usr/lib/postgresql/*/bin/initdb' postgresql postgresql
     require 'command -v mosquitto_sub && command -v kcat' mosquitto-clients kcat
+    require_jars kafka
+}
+
+# Downloads the libraries of cluster-tests/fixtures/NAME-pom.xml into .tools/NAME/libs.
+require_jars() { # NAME
     require 'command -v java && command -v mvn' default-jre-headless maven
-    local pom=cluster-tests/fixtures/kafka-pom.xml prefix=$PWD/.tools/kafka
+    local pom=cluster-tests/fixtures/$1-pom.xml prefix=$PWD/.tools/$1
     if cmp -s "$pom" "$prefix/pom.xml"; then return; fi
-    log "installing Kafka into .tools"
+    log "installing $1 into .tools"
     rm -rf "$prefix"
     mvn --quiet --batch-mode --file "$pom" -DoutputDirectory="$prefix/libs" \
         org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies ||
-        fail "could not download Kafka with Maven"
+        fail "could not download $1 with Maven"
     cp "$pom" "$prefix/pom.xml"
 }
 

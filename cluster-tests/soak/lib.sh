@@ -68,6 +68,12 @@ require_recipe_tools() {
     export RUN_RECIPES=1
 }
 
+require_minio_java() {
+    require 'command -v javac' default-jdk-headless
+    require_jars minio-java
+    export MINIO_JAVA_LIBS=$PWD/.tools/minio-java/libs
+}
+
 require_key_server_peers() {
     require_venv .tools/keyservers cluster-tests/fixtures/keyservers-requirements.txt
     export KEY_SERVER_PEERS=$PWD/.tools/keyservers/bin
