@@ -26,7 +26,7 @@ def minio_py_sets_resets_and_restores_config(server):
     assert_equal(root.config_get("scanner"), "scanner speed=slow\n", "setting after config_restore")
     root.config_reset("scanner")
     assert_equal("identity_openid" in root.config_get(), True, "the full configuration lists identity_openid")
-    assert_admin_error("XMinioConfigError", root.config_reset, "etcd")
+    assert_admin_error("XMinioConfigError", root.config_reset, "tides")
     assert_admin_error("XMinioConfigError", root.config_set, "scanner", {"speed": "ludicrous"})
     assert_admin_error("XMinioAdminInvalidArgument", root.config_restore, "1")
     name, _ = new_user(server, "readwrite")
@@ -105,7 +105,7 @@ def manage_oidc_providers(server):
     staff.shutdown()
     mc(*args, "remove", "mycluster1")
     assert_equal(try_login(server, provider.token()), None, "login with a removed provider")
-    mc.assert_fails("XMinioAdminNoSuchConfigTarget", *args, "info", "mycluster1")
+    assert_equal(mc(*args, "info", "mycluster1"), "Not configured.")
     provider.shutdown()
 
 

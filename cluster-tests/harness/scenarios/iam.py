@@ -211,7 +211,7 @@ def service_account_is_limited_by_parent_policy(server):
     for wrong, code in [
         ({"access_key": "a b c", "secret_key": SECRET}, "XMinioAdminInvalidAccessKey"),
         ({"access_key": "abcd", "secret_key": "short"}, "XMinioAdminInvalidSecretKey"),
-        ({"access_key": name, "secret_key": SECRET}, "XMinioInvalidIAMCredentials"),
+        ({"access_key": name, "secret_key": SECRET}, "XMinioIAMServiceAccountNotAllowed"),
         ({"access_key": USER, "secret_key": SECRET}, "XMinioInvalidIAMCredentials"),
         ({"policy": {"Version": "1"}}, "XMinioMalformedIAMPolicy"),
         ({"expiration": "2020-01-01T00:00:00Z"}, "XMinioAdminInvalidArgument"),
@@ -264,7 +264,7 @@ def service_account_is_limited_by_parent_policy(server):
     other, other_secret = new_service_account(owner)
     owner.delete_service_account(other)
     assert_error("InvalidAccessKeyId", server.client(user=other, secret=other_secret).list_buckets)
-    assert_admin_error("XMinioAdminNoSuchAccessKey", root.get_service_account, other)
+    assert_admin_error("XMinioInvalidIAMCredentials", root.get_service_account, other)
     root.user_remove(name)
     assert_error("InvalidAccessKeyId", service_account.put_object, Bucket=bucket, Key="k", Body=b"x")
 

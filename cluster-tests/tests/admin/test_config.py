@@ -56,7 +56,7 @@ def test_config_applies_immediately_and_persists():
             "output of config get with an environment override",
         )
         for reason, *line in [
-            ("unknown sub-system notify_mysql", "notify_mysql", "table=x"),
+            ("notify_mysql is not supported", "notify_mysql", "table=x"),
             ("unknown key cors", "api", "cors=*"),
             ('api stale_uploads_expiry: "soon" is not a duration', "api", "stale_uploads_expiry=soon"),
             ('api requests_max: "-1" is not a number of requests', "api", "requests_max=-1"),

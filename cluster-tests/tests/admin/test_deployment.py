@@ -267,7 +267,8 @@ def test_bucket_metadata_imports_into_another_deployment():
         result, encrypted = result[one], result["sealed"]
         assert_equal(
             result.pop("error"),
-            "replication: This bucket setting is not supported yet.",
+            "replication: Importing replication rules is not supported, because archives lack the credentials "
+            "of their targets. Add the rules with `replicate add`.",
             "error message for an unsupported setting",
         )
         assert_equal(

@@ -443,6 +443,8 @@ def cancelled_job(count):
         wait_until("the job is blocked on the key server", lambda: "re-wrap blocked" in node.log.read_text())
         assert_equal(job_flags(node, name), [], "job flags while blocked")
         node.mc("batch", "cancel", ALIAS, name)
+        # A job that has ended can be cancelled again.
+        node.mc("batch", "cancel", ALIAS, name)
         assert_equal(job_flags(node, name), ["failed", "cancelled"], "job flags after cancellation")
         yield node, kes, name
 

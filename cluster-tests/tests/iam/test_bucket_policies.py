@@ -74,7 +74,7 @@ def test_bucket_is_public_until_its_policy_is_deleted(server):
     assert_error("AccessDenied", anonymous.list_buckets)
     s3.delete_bucket_policy(Bucket=bucket)
     assert_error("AccessDenied", anonymous.get_object, Bucket=bucket, Key="a/b")
-    assert_error("NoSuchBucketPolicy", s3.get_bucket_policy_status, Bucket=bucket)
+    assert s3.get_bucket_policy_status(Bucket=bucket)["PolicyStatus"] == {"IsPublic": False}
 
 
 def test_get_object_permission_covers_only_the_current_version(server):

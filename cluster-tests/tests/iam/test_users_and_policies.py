@@ -35,7 +35,7 @@ def test_invalid_users_and_policies_are_rejected(server):
     assert_admin_error("XMinioAdminNoSuchPolicy", root.policy_set, "readonly,none", user=name)
     assert_admin_error("XMinioAdminNoSuchPolicy", root.attach_policy, ["none"], user=name)
     assert_admin_error("XMinioAdminNoSuchPolicy", root.policy_info, "none")
-    assert_admin_error("XMinioAdminNoSuchPolicy", root.policy_remove, "none")
+    root.policy_remove("none")
     assert_admin_error("XMinioIAMActionNotAllowed", root.policy_remove, "readonly")
     assert_admin_error("XMinioAdminInvalidArgument", root.policy_add, "a,b", policy=valid)
     for wrong in [

@@ -56,7 +56,11 @@ INVALID = [
     ("MalformedXML", [rule("a", {"Suffix": ".log"}, **DAYS)]),
     ("MalformedXML", [rule("a", "logs/", **DAYS)]),
     ("MalformedXML", [rule("a", {"And": "logs/"}, **DAYS)]),
-    ("MalformedXML", [rule("a", Prefix="a", **DAYS)]),
+    ("MalformedXML", [rule("a", {"Prefix": "b"}, Prefix="a", **DAYS)]),
+    ("MalformedXML", [rule("a", {"And": {"Prefix": "a", "ObjectSizeLessThan": 0}}, **DAYS)]),
+    ("MalformedXML", [rule("a", NoncurrentVersionExpiration={"NewerNoncurrentVersions": 0})]),
+    ("MalformedXML", [rule("a", Expiration={"ExpiredObjectAllVersions": True})]),
+    ("InvalidTag", [rule("a", {"Tag": {"Key": "", "Value": "log"}}, **DAYS)]),
     ("MalformedXML", [rule("a", Expiration={})]),
     ("MalformedXML", [rule("a", Expiration={"Days": 1, "Date": PAST})]),
     ("MalformedXML", [rule("a", Expiration={"Days": 1, "ExpiredObjectDeleteMarker": True})]),
@@ -74,14 +78,13 @@ INVALID = [
     ("InvalidRequest", [rule("a")]),
     ("InvalidRequest", [rule(f"{number}", **DAYS) for number in range(1001)]),
     ("InvalidRequest", [rule("a", {"And": {"Tags": [TAG, TAG]}}, **DAYS)]),
-    ("InvalidRequest", [rule("a", {"And": {"ObjectSizeGreaterThan": 5, "ObjectSizeLessThan": 5}}, **DAYS)]),
     ("InvalidRequest", [rule("a", {"Tag": TAG}, **ABORT)]),
-    ("InvalidRequest", [rule("a", {"Tag": TAG}, **MARKERS)]),
     ("InvalidRequest", [rule("a", {"ObjectSizeLessThan": 5}, **ABORT)]),
     ("NotImplemented", [rule("a", Transition={"Days": 1, "StorageClass": "GLACIER"}, **DAYS)]),
     ("NotImplemented", [rule("a", NoncurrentVersionTransition={"NoncurrentDays": 1, "StorageClass": "COLD"})]),
-    ("NotImplemented", [rule("a", Expiration={"Days": 1, "ExpiredObjectAllVersions": True})]),
-    ("NotImplemented", [rule("a", DelMarkerExpiration={"Days": 1})]),
+    ("InvalidArgument", [rule("a", Expiration={"Date": PAST, "ExpiredObjectAllVersions": True})]),
+    ("InvalidArgument", [rule("a", DelMarkerExpiration={"Days": 0})]),
+    ("InvalidArgument", [rule("a", {"Tag": TAG}, DelMarkerExpiration={"Days": 1})]),
 ]
 
 
@@ -120,6 +123,54 @@ def test_invalid_configuration_is_rejected_and_changes_nothing(server):
     assert_equal(get_rules(s3, bucket), [rule("kept", **DAYS)])
 
 
+def test_filters_that_only_minio_accepts_keep_their_conditions(server):
+    s3, bucket = server.client(), server.bucket()
+    empty_range = {"And": {"ObjectSizeGreaterThan": 5, "ObjectSizeLessThan": 5}}
+    for conditions, fields, stored, is_warned in [
+        ({}, {"Prefix": "a"}, {"Prefix": "a"}, False),
+        ({"Tag": TAG}, {"Prefix": "a"}, {"And": {"Prefix": "a", "Tags": [TAG]}}, False),
+        ({"And": {}, "Prefix": "a", "Tag": {"Key": ""}, "ObjectSizeLessThan": 0}, {}, {"Prefix": "a"}, False),
+        ({}, {"NoncurrentVersionExpiration": {"NoncurrentDays": 1, "NewerNoncurrentVersions": 0}}, {}, False),
+        ({"Tag": TAG}, MARKERS, {"Tag": TAG}, True),
+        ({"Tag": TAG}, ABORT, {"Tag": TAG}, True),
+        (empty_range, {}, empty_range, True),
+    ]:
+        payload = document(rule("a", conditions, **DAYS | fields))
+        status, headers, _ = server.signed_request("PUT", f"/{bucket}", payload, query="lifecycle")
+        assert_equal((status, "x-sarsen-warning" in headers), (200, is_warned), payload)
+        assert_equal(get_rules(s3, bucket)[0]["Filter"], stored, payload)
+        assert "AbortDate" not in s3.create_multipart_upload(Bucket=bucket, Key="a")
+
+
+def test_removing_all_versions_never_exposes_a_locked_one():
+    with Server(1, variables=SHORT_DAY) as server:
+        s3 = server.client()
+        mc, bucket, path = client_and_bucket(server)
+        plain = server.bucket()
+        put(s3, plain, "old", b"1")
+        add = ["ilm", "rule", "add"]
+        all_versions = ["--prefix=old", "--expire-days=1", "--expire-all-object-versions"]
+        mc("admin", "jobs", "pause", "mycluster1", "lifecycle")
+        mc("version", "enable", path)
+        mc(*add, f"mycluster1/{plain}", *all_versions)
+        mc(*add, path, *all_versions)
+        mc(*add, path, "--prefix=gone", "--purge-deleted-days=1")
+        s3.put_object_lock_configuration(Bucket=bucket, ObjectLockConfiguration={"ObjectLockEnabled": "Enabled"})
+        mc.assert_fails("object lock", *add, path, *all_versions)
+        for key in ("old-held", "gone-held", "old-deleted", "gone-not", "old", "gone"):
+            put(s3, bucket, key, b"1", ObjectLockLegalHoldStatus="ON" if "held" in key else "OFF")
+            put(s3, bucket, key, b"2")
+            if key in ("gone-held", "old-deleted", "gone"):
+                s3.delete_object(Bucket=bucket, Key=key)
+        expected = version_ids(s3, bucket)
+        del expected["old"], expected["gone"], expected["gone-held"][0][0]
+        mc("admin", "jobs", "resume", "mycluster1", "lifecycle")
+        wait_until("the unprotected versions expire", lambda: version_ids(s3, bucket) == expected, EXPIRY_SECONDS)
+        wait_for_keys(s3, plain, [])
+        everything = rule("a", {"Prefix": "old"}, Expiration={"Days": 1, "ExpiredObjectAllVersions": True})
+        assert_equal(dry_run(server, bucket, everything)[0], {})
+
+
 def test_responses_announce_the_earliest_expiration(server):
     s3, bucket = server.client(), server.bucket()
     put_rules(
@@ -136,7 +187,7 @@ def test_responses_announce_the_earliest_expiration(server):
         responses = [response, head, s3.get_object(Bucket=bucket, Key=key)]
         assert_equal({item["Expiration"] for item in responses}, {f'expiry-date="{date}", rule-id="{name}"'}, key)
 
-    tagged, fast = {"Bucket": bucket, "Tagging": "kind=log"}, "fast%20%22%C3%BC%22"
+    tagged, fast = {"Bucket": bucket, "Tagging": "kind=log"}, "fast %22%C3%BC%22"
     check(s3.put_object(Key="logs/small", Body=b"1", **tagged), "logs/small", 30, "slow")
     check(s3.put_object(Key="logs/large", Body=b"12", **tagged), "logs/large", 2, fast)
     check(s3.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/logs/large"), "copy", 2, fast)

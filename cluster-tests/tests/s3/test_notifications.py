@@ -237,7 +237,7 @@ def test_invalid_configurations_are_rejected(server, receiver):
         (queue(tag="CloudFunction"), "UnsupportedNotification", ""),
         ("<EventBridgeConfiguration/>", "UnsupportedNotification", ""),
         (queue(events=["s3:*"]), "InvalidArgument", "event is not supported"),
-        (queue(events=["s3:ObjectRestore:*"]), "InvalidArgument", "event is not supported"),
+        (queue(events=["s3:Scanner:*"]), "InvalidArgument", "event is not supported"),
         (queue(events=[]), "MalformedXML", ""),
         (queue(events=CHANGES * 2), "InvalidArgument", "Configurations overlap"),
         (queue() * 2, "InvalidArgument", "overlapping prefixes"),
