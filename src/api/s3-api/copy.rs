@@ -75,7 +75,7 @@ impl SourceReader {
                 .find(bucket.id(), &source.key, source.version)
                 .await;
             let found = found.map_err(|error| map_source_error(&error, source))?;
-            grant.recheck_tags(&req.ctx, source.version, &found)?;
+            grant.recheck_version(&req.ctx, source.version, &found)?;
             let header = found.header;
             let mut metadata = found.metadata.clone();
             let object_ref = ObjectRef::new(bucket.id(), &source.key);

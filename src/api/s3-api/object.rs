@@ -298,7 +298,7 @@ async fn find_stored(
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
     match handler.store.find(bucket.id(), key, version).await {
         Ok(found) => {
-            req.recheck_tags(version, &found)?;
+            req.recheck_version(version, &found)?;
             Ok((found, versioned))
         }
         Err(store::Error::DeleteMarker {

@@ -135,13 +135,13 @@ impl S3Request {
     }
 
     /// Authorizes the request again for the version actually found, if its tags or ACL decide.
-    pub(crate) fn recheck_tags(
+    pub(crate) fn recheck_version(
         &self,
         version: Option<VersionId>,
         found: &StoredVersion,
     ) -> Result<(), S3Error> {
         let grant = self.grant.as_ref().ok_or(ErrorCode::AccessDenied)?;
-        grant.recheck_tags(&self.ctx, version, found)
+        grant.recheck_version(&self.ctx, version, found)
     }
 
     /// Checks that the caller may use a master key for SSE-KMS. MinIO policies never grant this, so

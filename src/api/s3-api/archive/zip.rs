@@ -337,7 +337,7 @@ pub(crate) async fn list(
             next: None,
         }));
     };
-    grant.recheck_tags(&ctx, None, &found)?;
+    grant.recheck_version(&ctx, None, &found)?;
     let archive = ZipObject::open(handler, req, &op.bucket, key, found, EventName::Get).await?;
     let max = usize::try_from(op.scope.keys_max).unwrap_or(0);
     let mut names = first_names(&archive, op, max + 1).await?;

@@ -73,7 +73,7 @@ async fn read(
         ctx.yield_if_busy().await;
         authorize_version(handler, ctx, &req.state, action, object)
             .await
-            .and_then(|grant| grant.recheck_tags(ctx, entry.version, &found))
+            .and_then(|grant| grant.recheck_version(ctx, entry.version, &found))
             .map_err(|error| explain_denial(error, action).with_detail("Key", key.as_str()))?;
     }
     let lock = lock::readable_headers(req, VersionTarget::new(bucket, &key, entry.version), &found);

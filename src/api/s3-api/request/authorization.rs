@@ -53,7 +53,7 @@ impl Grant {
 
     /// Repeats a decision that depends on tags or an ACL for the version actually found, which may
     /// have changed after authorization.
-    pub(crate) fn recheck_tags(
+    pub(crate) fn recheck_version(
         &self,
         ctx: &RequestContext,
         version: Option<VersionId>,
