@@ -229,6 +229,28 @@ def test_website_tab_reports_that_the_listener_is_off(server, console):
     console.expect_text("This server does not serve websites")
 
 
+def test_acls_publish_a_listing_and_an_object(server, console):
+    bucket = server.bucket()
+    server.client().put_object(Bucket=bucket, Key="k")
+
+    def change(label, acl, key):
+        console.click(label)
+        console.submit(label)
+        console.expect_text(f"ACL: {acl}")
+        return server.raw_request("GET", f"/{bucket}/{key}")[0]
+
+    console.goto(f"/bucket/access?bucket={bucket}")
+    console.field("Object ownership").select_option("BucketOwnerPreferred")
+    console.click("Save ownership")
+    console.expect_text("Objects can be public")
+    assert change("Make listing public", "public-read", "") == 200
+    console.audit("bucket-acl")
+    console.goto(f"/objects?bucket={bucket}&key=k")
+    assert change("Make public", "public-read", "k") == 200
+    console.audit("object-acl")
+    assert change("Make private", "private", "k") == 403
+
+
 def test_access_restrictions_take_effect(server, console):
     s3, bucket = server.client(), server.bucket()
     console.goto(f"/bucket/access?bucket={bucket}")

@@ -181,6 +181,7 @@ def test_publishing_needs_its_own_permissions(server, bucket):
     assert_error("AccessDenied", set_ownership, s3=user, bucket=bucket)
 
 
+@pytest.mark.slow
 def test_archive_entries_cannot_be_published_without_permission(server, bucket, anonymous):
     archive = io.BytesIO()
     with tarfile.open(fileobj=archive, mode="w") as tar:
@@ -216,6 +217,7 @@ def test_presigned_request_publishes_only_if_it_covers_the_acl(server, bucket, a
     assert anonymous("private") == anonymous("form") == 200
 
 
+@pytest.mark.slow
 def test_client_sets_acls_and_explain_reports_them(server, bucket, anonymous):
     def explain(action):
         question = {"anonymous": True, "action": action, "bucket": bucket, "key": "public"}
@@ -231,6 +233,7 @@ def test_client_sets_acls_and_explain_reports_them(server, bucket, anonymous):
     assert "ACL" not in explain("s3:PutObject")
 
 
+@pytest.mark.slow
 def test_advisor_reports_ignored_and_enabled_acls(server, s3):
     # Findings name only the first buckets in alphabetical order.
     bucket = "000-uploads"

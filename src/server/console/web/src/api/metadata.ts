@@ -1,5 +1,5 @@
 /** Reads and replaces the metadata of an object. S3 can change it only by copying the object. */
-import { s3 } from "./client";
+import { hasPublicAcl } from "./acl";
 import {
   CONTENT_HEADERS,
   ENCRYPTION_HEADER,
@@ -38,14 +38,6 @@ export function activeRetention({ headers }: ObjectHead) {
   return Date.parse(until) > Date.now() ? { mode, until } : undefined;
 }
 
-/** Returns whether an object's ACL is `public-read`. False if the user may not read it. */
-async function hasPublicAcl(object: ObjectRef): Promise<boolean> {
-  const response = await s3("GET", { ...object, query: { acl: "" } }).catch(ignoreStatus(403));
-  return [...(response?.xml?.querySelectorAll("URI") ?? [])].some((uri) =>
-    uri.textContent?.endsWith("/AllUsers"),
-  );
-}
-
 /**
  * Replaces the content headers and user metadata of the current object, and keeps its other
  * properties. Fails if its data or metadata is no longer that of `shown`.
@@ -55,7 +47,10 @@ export async function replaceMetadata(
   shown: ObjectHead,
   content: Record<string, string>,
 ): Promise<void> {
-  const [head, isPublic] = await Promise.all([headObject(object), hasPublicAcl(object)]);
+  const [head, isPublic] = await Promise.all([
+    headObject(object),
+    hasPublicAcl(object).catch(ignoreStatus(403)),
+  ]);
   // A change of metadata alone leaves the ETag as it is.
   const fingerprint = (it: ObjectHead) =>
     JSON.stringify(pickHeaders(it, ["etag", ...CONTENT_HEADERS]));

@@ -9,7 +9,7 @@ export function BucketBadges({ details }: { details?: BucketDetails }) {
     <>
       {details.public && (
         <Status tone={details.public === "write" ? "warning" : "info"}>
-          Public {details.public}
+          {details.public === "objects" ? "Objects can be public" : `Public ${details.public}`}
         </Status>
       )}
       {details.versioning && <Badge>Versioned</Badge>}

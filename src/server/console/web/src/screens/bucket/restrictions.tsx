@@ -1,23 +1,25 @@
 import { useState } from "preact/hooks";
+import { enablesAcls } from "../../api/acl";
 import { childText, children } from "../../api/xml";
 import { may } from "../../session";
 import { Async, Checkbox, Form, Notice, Select, useQuery } from "../../ui";
 import { toggle } from "../common/fields";
 import { Panel } from "../common/layout";
+import { AclControl } from "../objects/acl";
 import { fetchSetting, saveSetting } from "./api";
 
 const BLOCK_SETTINGS = [
   { name: "BlockPublicPolicy", label: "Reject public bucket policies" },
   { name: "RestrictPublicBuckets", label: "Deny anonymous requests while the policy is public" },
   { name: "BlockPublicAcls", label: "Reject requests with a public ACL" },
-  { name: "IgnorePublicAcls", label: "Ignore public ACLs (always in effect)" },
+  { name: "IgnorePublicAcls", label: "Ignore public ACLs" },
 ];
 
 const OWNERSHIPS = [
-  { value: "", label: "Not set" },
+  { value: "", label: "Not set (ACLs are ignored)" },
   { value: "BucketOwnerEnforced", label: "Bucket owner enforced (ACLs are rejected)" },
-  { value: "BucketOwnerPreferred", label: "Bucket owner preferred" },
-  { value: "ObjectWriter", label: "Object writer" },
+  { value: "BucketOwnerPreferred", label: "Bucket owner preferred (ACLs are enabled)" },
+  { value: "ObjectWriter", label: "Object writer (ACLs are enabled)" },
 ];
 
 export function Restrictions({ bucket }: { bucket: string }) {
@@ -29,6 +31,7 @@ export function Restrictions({ bucket }: { bucket: string }) {
     (signal) => fetchSetting(bucket, "ownershipControls", "s3:GetBucketOwnershipControls", signal),
     [bucket],
   );
+  const storedOwnership = childText(children(ownership.data?.xml, "Rule")[0], "ObjectOwnership");
   return (
     <>
       <Panel
@@ -51,17 +54,16 @@ export function Restrictions({ bucket }: { bucket: string }) {
       <Panel
         title="ACLs"
         hidden={!may("s3:GetBucketOwnershipControls", { bucket })}
-        description="ACLs never grant access. They are accepted unless the bucket owner is enforced."
+        description="With ACLs enabled, anyone can download an object that has the ACL public-read."
       >
         <Async query={ownership}>
           {(response) => (
-            <OwnershipForm
-              key={response?.text}
-              bucket={bucket}
-              stored={childText(children(response?.xml, "Rule")[0], "ObjectOwnership")}
-            />
+            <OwnershipForm key={response?.text} bucket={bucket} stored={storedOwnership} />
           )}
         </Async>
+        {enablesAcls(storedOwnership) && may("s3:GetBucketAcl", { bucket }) && (
+          <AclControl target={{ bucket }} />
+        )}
       </Panel>
     </>
   );

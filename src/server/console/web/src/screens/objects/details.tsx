@@ -34,6 +34,7 @@ import {
   useQuery,
 } from "../../ui";
 import { mayShare, ShareDialog } from "../links/share-dialog";
+import { ObjectAcl } from "./acl";
 import { downloadObject } from "./downloads";
 import { Lock } from "./lock";
 import { cliPath, displayName, viewHref } from "./paths";
@@ -157,6 +158,7 @@ function Overview({ object }: { object: ObjectRef }) {
               </Button>
             </div>
           )}
+          <ObjectAcl object={object} />
         </>
       )}
     </Async>
