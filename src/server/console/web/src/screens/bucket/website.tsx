@@ -2,7 +2,7 @@ import { s3 } from "../../api/client";
 import { hasStatus } from "../../api/error";
 import { childText, children, xmlRecord } from "../../api/xml";
 import { ALIAS, command } from "../../format";
-import { session } from "../../session";
+import { may, session } from "../../session";
 import { Async, Button, Form, Notice, Select, TextField, confirmAction, useQuery } from "../../ui";
 import { withInput } from "../common/commands";
 import { useFields } from "../common/fields";
@@ -51,9 +51,10 @@ export function Website({ bucket }: { bucket: string }) {
         {(stored) => (
           <>
             <Address {...stored} />
-            {children(stored.xml, "IndexDocument").length > 0 && (
-              <PublicAccessOffer bucket={bucket} />
-            )}
+            {may("s3:GetBucketPolicy", { bucket }) &&
+              children(stored.xml, "IndexDocument").length > 0 && (
+                <PublicAccessOffer bucket={bucket} />
+              )}
             <WebsiteForm key={stored.text} bucket={bucket} stored={stored} />
           </>
         )}
@@ -103,7 +104,14 @@ function PublicAccessOffer({ bucket }: { bucket: string }) {
       ),
     });
   return (
-    <Notice tone="warning" actions={<Button onClick={allow}>Allow public reads</Button>}>
+    <Notice
+      tone="warning"
+      actions={
+        <Button hidden={!may("s3:PutBucketPolicy", { bucket })} onClick={allow}>
+          Allow public reads
+        </Button>
+      }
+    >
       The bucket policy does not let visitors read any object.
     </Notice>
   );
@@ -139,6 +147,9 @@ function WebsiteForm({ bucket, stored }: { bucket: string; stored: Stored }) {
       description="To set routing rules, use the command-line client or an SDK."
     >
       <Form
+        readOnly={
+          !may("s3:PutBucketWebsite", { bucket }) && !may("s3:DeleteBucketWebsite", { bucket })
+        }
         submitLabel="Save website"
         success="Website saved"
         disabled={body === format(initial)}
