@@ -7,7 +7,7 @@ from playwright.sync_api import expect
 
 from harness import PASSWORD, USER, Server
 from harness.browser import run_shell
-from harness.gateway import Gateway, failure, with_console
+from harness.gateway import Gateway, with_console
 from harness.manual import build_site
 from harness.s3 import list_keys
 from harness.website import INDEX, Site, visit, with_websites
@@ -114,17 +114,6 @@ def test_hostile_website_cannot_use_a_console_session(server, browser, domain, r
         ((name, value),) = Gateway(server).sign_in().cookies.items()
         hostile.evaluate(f"document.cookie = '{name}={value}; Domain={domain}; Path=/api'")
         assert own.evaluate(download) == 401
-
-
-def test_downloads_are_refused_to_other_sites(server):
-    gateway, query = Gateway(server).sign_in(), {"bucket": Site(server, "k").bucket, "key": "k"}
-    for route in "api/download", "api/zip":
-        for site in "same-site", "cross-site":
-            assert failure(gateway.get(route, params=query, headers={"Sec-Fetch-Site": site})) == (
-                403,
-                "CrossSiteRequest",
-            )
-        assert gateway.get(route, params=query, headers={"Sec-Fetch-Site": "none"}).ok
 
 
 @pytest.mark.slow

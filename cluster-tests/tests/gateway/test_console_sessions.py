@@ -184,3 +184,11 @@ def test_password_reset_ends_the_users_sessions(server, root):
     succeed(root.put(f"api/admin/add-user?accessKey={user}", json={"secretKey": "a-new-password"}))
     assert not intruder.is_signed_in()
     assert Gateway(server).sign_in(user, "a-new-password").is_signed_in()
+
+
+def test_downloads_are_refused_to_other_sites(server):
+    gateway, query = Gateway(server).sign_in(), {"bucket": server.bucket(), "key": "k"}
+    server.client().put_object(Bucket=query["bucket"], Key="k")
+    for route in "api/download", "api/zip":
+        for site, status in ("same-origin", 200), ("none", 200), ("same-site", 403), ("cross-site", 403):
+            assert gateway.get(route, params=query, headers={"Sec-Fetch-Site": site}).status_code == status, site

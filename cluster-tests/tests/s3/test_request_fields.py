@@ -104,6 +104,7 @@ HONOURED_FIELDS = [
     ("CreateBucket", "x-amz-bucket-object-lock-enabled", "maybe", "InvalidArgument"),
     ("DeleteObject DeleteObjects", "x-amz-bypass-governance-retention", "maybe", "InvalidArgument"),
     ("PutObject", "x-amz-tagging", "a=1&b=2", "x-amz-tagging-count: 2"),
+    ("PutObject CopyObject", "x-amz-website-redirect-location", "/elsewhere", "/elsewhere"),
     ("PutObject CopyObject", "x-amz-storage-class", "REDUCED_REDUNDANCY", "REDUCED_REDUNDANCY"),
     ("PutObject CopyObject CreateMultipartUpload", SSE, "aws:kms", "aws:kms"),
     ("PutObject", f"{SSE}-aws-kms-key-id", "x", "InvalidArgument"),

@@ -91,6 +91,17 @@ def test_website_serves_only_what_an_anonymous_user_may_read(server):
     assert status == 403 and "AccessDenied" in page
 
 
+def test_acls_publish_single_objects_without_revealing_the_others(server):
+    site = Site(server, "private", "error.html", **ERROR)
+    site.s3.delete_bucket_policy(Bucket=site.bucket)
+    ownership = {"Rules": [{"ObjectOwnership": "ObjectWriter"}]}
+    site.s3.put_bucket_ownership_controls(Bucket=site.bucket, OwnershipControls=ownership)
+    site.put("index.html", ACL="public-read")
+    assert site.get() == (200, "index.html")
+    for status, page in site.get("/private"), site.get("/missing"):
+        assert status == 403 and "AccessDenied" in page
+
+
 def test_website_port_reaches_no_other_bucket_or_operation(server):
     site, other = Site(server, "index.html"), Site(server, "page").bucket
     site.set_policy(statement("Allow", "s3:*", site.bucket, f"{site.bucket}/*", Principal="*"))
