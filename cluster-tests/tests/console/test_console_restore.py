@@ -91,6 +91,41 @@ def test_selection_is_restored_as_previewed(server, open_console):
 
 
 @pytest.mark.slow
+def test_deleted_folders_are_marked_and_previewed_beyond_the_first_page(server, console):
+    bucket = Bucket(server, {f"{number:04}/a": b"" for number in range(1005)}, versioned=True)
+    for key in "0000/a", "1003/a":
+        bucket.s3.delete_object(Bucket=bucket.name, Key=key)
+    browse(console, bucket, deleted=1)
+    for text in "First 1,000 items", "1,005 items":
+        console.expect_text(text)
+        console.page.locator(".entry-list").evaluate("list => list.scrollTo(0, list.scrollHeight)")
+    expect(console.row("Deleted").locator(".truncate")).to_have_text(["1003"])
+    choose(console, "Folder actions", "Undelete")
+    expect_preview(console, 2, 1003)
+    output = run_shell(server, f"{console.copy_command()} --dry-run")
+    assert "2 to restore" in output and "of 1005 checked" in output
+
+
+@pytest.mark.slow
+def test_single_object_is_renamed_while_jobs_are_paused(server, console):
+    bucket = Bucket(server, {"a": b"a", "b": b"b"})
+    with paused(server):
+        browse(console, bucket)
+        choose(console, "Actions for a", "Move to…")
+        console.field("Replace existing objects").check()
+        console.click("Move")
+        console.expect_text("The destination overlaps the source")
+        console.submit("Cancel")
+        choose(console, "Actions for a", "Rename")
+        console.fill("New name", "b")
+        console.click("Rename")
+        console.expect_text("The destination exists")
+        console.field("Replace existing objects").check()
+        console.submit("Rename")
+    assert bucket.contents() == {"b": b"a"}
+
+
+@pytest.mark.slow
 def test_promised_undo_holds_if_versioning_is_suspended_meanwhile(server, console):
     bucket = Bucket(server, {"docs/a": b"only version"})
     bucket.s3.put_bucket_versioning(Bucket=bucket.name, VersioningConfiguration={"Status": "Enabled"})

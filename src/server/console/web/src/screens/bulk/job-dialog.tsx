@@ -1,5 +1,6 @@
 import { useLayoutEffect, useMemo, useState } from "preact/hooks";
 import { isResumable, runJobs, sumCounts } from "../../api/bulk";
+import { ApiError } from "../../api/error";
 import type { BulkJobStatus, BulkRequest } from "../../api/schema";
 import { formatSentence, visible } from "../../format";
 import { href, navigate, route } from "../../router";
@@ -75,7 +76,9 @@ export function JobDialog({ title, onSubmit, successHref, children, ...form }: J
       await onSubmit(run, signal);
     } catch (error) {
       refreshQueries();
-      if (signal.aborted) toast("Cancelled. The changes so far remain.");
+      // After a failed request, the job may not have been cancelled.
+      if (signal.aborted && !(error instanceof ApiError))
+        toast("Cancelled. The changes so far remain.");
       else if (!state.open && session.value) showError(error);
       throw error;
     }

@@ -43,14 +43,14 @@ export function PreviewDialog({ requests, children, ...dialog }: PreviewDialogPr
       {error !== undefined && <ErrorNotice error={error} retry={reload} />}
       {preview && (
         <section class="stack" aria-label="Preview">
-          <div class="stats">
+          <div class="stats job-preview">
             <Stat
               label="To restore"
               value={formatCount(written)}
               hint={`Adds ${formatBytes(bytes)}`}
             />
             {deleted > 0 && (
-              <Stat label="To delete" value={formatCount(deleted)} hint="No version from then" />
+              <Stat label="To delete" value={formatCount(deleted)} hint="Absent then" />
             )}
             {skipped > 0 && <Stat label="To skip" value={formatCount(skipped)} />}
             <Stat
