@@ -31,7 +31,7 @@ export function SettingFields({ help, section, changes, onChange }: Props) {
   return (
     <div class="setting-fields">
       {settings.map((setting) => {
-        const { key, label, type, description, optional, defaultText } = setting;
+        const { key, label = key, type, description, optional, defaultText } = setting;
         const variable = section?.overrides[key];
         const value = changes[key] ?? section?.values[key] ?? "";
         const field = {
