@@ -1,0 +1,84 @@
+"""Help, suggestions, completion and terminal output."""
+
+import os
+import pty
+import re
+import subprocess
+import urllib.request
+
+from harness.cli import ALIAS, Client, client, client_and_bucket
+
+
+def test_help_is_grouped_and_typos_get_suggestions(server):
+    sarsen = Client(server, "sarsen")
+    for command, heading in [("--help", "Bucket commands:"), ("admin --help", "Identity commands:")]:
+        text = sarsen(*command.split())
+        assert heading in text
+        assert "Other commands:" not in text, "add the command to GROUPS"
+    assert re.search(r"(?s)--recursive.*\nGlobal options:.*--json.*\nExamples:", sarsen("cp", "--help"))
+    for typo, suggestion in {
+        "mirorr": "'mirror'",
+        "certs reneww": "'renew'",
+        "admin user disabel": "'disable'",
+        "admin update stauts local": "`status`",
+        "admin jobs puase local scrub": "`pause`",
+        "ls --recursiv": "'--recursive'",
+    }.items():
+        sarsen.assert_fails(suggestion, *typo.split())
+
+
+def test_reference_has_a_linked_page_with_examples_for_each_command(server, tmp_path):
+    Client(server, "sarsen")("reference", tmp_path)
+    linked = set(re.findall(r"\]\((.*?)\)", (tmp_path / "README.md").read_text()))
+    assert linked == {page.name for page in tmp_path.iterdir()} - {"README.md"} > {"cp.md", "server.md"}
+    assert all("```bash\n# " in (tmp_path / page).read_text() for page in linked)
+
+
+def test_bash_completes_commands_aliases_and_keys(server):
+    mc, bucket, remote = client_and_bucket(server)
+    for key in ("year=2026/a b$(id)", "year=2026/a\nline"):
+        server.client().put_object(Bucket=bucket, Key=key)
+    (mc.home / "myfile").touch()
+    script = 'PATH=.; source <(mc completion bash); COMP_LINE=$0 COMP_POINT=${#0}; _mc mc "$1"; echo "${COMPREPLY[@]}"'
+    for line, expected in {
+        "mc --json admin us": "user",
+        "mc ls --rec": "--recursive",
+        "mc admin heal --scan ": "normal deep",
+        "mc admin info my": ALIAS,
+        "mc cp a my": f"{ALIAS}/ myfile",
+        f"mc ls {remote}": f"{remote}/",
+        f"mc ls {remote}/": rf"{remote}/year\=2026/",
+        f"mc cat {remote}/year=2026/a": r"2026/a\ b\$\(id\)",
+        f"mc ls {ALIAS}/missing/": "",
+    }.items():
+        command = ["bash", "-c", script, line, re.split("[ =]", line)[-1]]
+        result = subprocess.run(command, cwd=mc.home, env=mc.variables, capture_output=True, text=True)
+        assert result.stdout.strip() == expected, line
+
+
+def test_control_characters_are_escaped_only_on_a_terminal(server):
+    mc, bucket, remote = client_and_bucket(server)
+    key = "a\x1b]0;title\x07\x9b"
+    server.client().put_object(Bucket=bucket, Key=key)
+    for command in (["ls"], ["find"], ["tree", "--files"]):
+        assert key in mc(*command, remote)
+        screen, terminal = pty.openpty()
+        subprocess.run([mc.program, *command, remote], env=mc.variables, stdout=terminal, check=True)
+        with open(screen) as lines:
+            assert r"a\u001b]0;title\u0007\u009b" in next(line for line in lines if "title" in line)
+        os.close(terminal)
+
+
+def test_share_link_is_a_complete_url_of_an_existing_object(server):
+    mc, _, remote = client_and_bucket(server)
+    mc.assert_fails("does not exist", "share", "link", "create", f"{remote}/key")
+    mc("pipe", f"{remote}/key", stdin=b"content")
+    url = mc("share", "link", "create", f"{remote}/key").splitlines()[-1]
+    assert urllib.request.urlopen(url).read() == b"content"
+
+
+def test_update_reports_a_missing_release_before_it_asks_for_confirmation(server):
+    mc = client(server)
+    mc.assert_fails("No release URL", "admin", "update", ALIAS)
+    mc.assert_fails("No such file", "admin", "update", ALIAS, "missing.tar")
+    mc.assert_fails("confirm with --yes", "admin", "update", ALIAS, "--image", "99.0.0")
