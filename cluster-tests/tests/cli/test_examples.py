@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from harness import MIB, PASSWORD, SECRET, USER, Server, body, free_port, ldap, sts, wait_until
+from harness import MIB, PASSWORD, SECRET, USER, Server, free_port, ldap, sts, wait_until
 from harness.cli import Client
 from harness.events import Receiver
 from harness.identity_providers import Provider, trust_ca
@@ -18,7 +18,14 @@ from harness.settings import ROOT
 FILES = sorted((ROOT / "src/client/cli/help/examples").glob("*.txt"))
 
 # Examples that cannot succeed on healthy single nodes: the reason, and the error that they must reach.
-EXPECTED_FAILURES = {}
+EXPECTED_FAILURES = {
+    "damage (revert|delete)": ("needs lost shards", "No lost or undecidable version"),
+    "decommission start": ("needs two pools", "no such pool"),
+    "node drain": ("needs several nodes", "only node"),
+    r"http://node\{": ("needs four hosts", "no drive URL has port"),
+    r"(?m)sarsen\.bundle|admin update mystore$": ("needs a signed release", "No such file|No release URL"),
+    "update (pause|resume|cancel|rollback)": ("needs an update", "no update"),
+}
 # Examples that run until they are interrupted.
 ENDLESS = re.compile(r"sarsen (watch|admin (trace|logs|scanner)|mirror --(watch|active-active)|server (?!--check))")
 # The answers to prompts.
@@ -96,7 +103,7 @@ class Shell:
         for name, content in LOCAL_FILES.items():
             (home / name).parent.mkdir(parents=True, exist_ok=True)
             (home / name).write_text(content)
-        (home / "video.mp4").write_bytes(body(9 * MIB))
+        (home / "video.mp4").write_bytes(bytes(9 * MIB))
         status, output = self.run(SETUP)
         assert status == 0, output
 

@@ -168,16 +168,13 @@ def test_unit_has_a_low_exposure_score(unpacked):
     )
 
 
-def test_every_command_has_a_man_page_that_renders_without_warnings(unpacked):
+def test_every_command_has_a_man_page_that_renders_without_warnings(unpacked, tmp_path):
     pages = {page.name.removesuffix(".1.gz"): page for page in (unpacked / "usr/share/man/man1").iterdir()}
-    # The completion script is a list of the client commands that does not derive from --help.
-    script = (unpacked / "usr/share/zsh/vendor-completions/_sarsen").read_text()
-    commands = [name.split() for name in re.findall(r"_describe -t commands '(sarsen .*) commands'", script)]
-    assert ["sarsen", "admin", "user", "add"] in commands
-    for *parent, word in commands:
-        if word != "help" and "-".join(parent) in pages and "-".join([*parent, word]) not in pages:
-            # Only commands that --help hides have no page.
-            assert f"\n  {word} " not in run(BINARY, *parent[1:], "--help").stdout, (parent, word)
+    # The reference is a list of the commands that does not derive from --help.
+    run(BINARY, "reference", tmp_path)
+    commands = re.findall(r"(?m)^#+ (sarsen .*)", "".join(page.read_text() for page in tmp_path.iterdir()))
+    assert "sarsen admin user add" in commands
+    assert set(pages) == {"sarsen", *(command.replace(" ", "-") for command in commands)}
     assert set(pages) >= {"sarsen-server", "sarsen-certs-renew", "sarsen-cluster-state-recover"}
     for name, page in pages.items():
         result = run("man", "--warnings", "--local-file", page, env={"PATH": os.environ["PATH"], "LANG": "C.UTF-8"})
@@ -191,7 +188,7 @@ def test_shells_load_the_completions(unpacked):
     share = unpacked / "usr/share"
     run("bash", "-ec", f". {share}/bash-completion/completions/sarsen; complete -p sarsen")
     run("zsh", "-n", share / "zsh/vendor-completions/_sarsen")
-    script = f"source {share}/fish/vendor_completions.d/sarsen.fish; complete -C 'sarsen adm'"
+    script = f"set PATH {BINARY.parent}; source {share}/fish/vendor_completions.d/sarsen.fish; complete -C 'sarsen adm'"
     assert run("fish", "--no-config", "-c", script).stdout.startswith("admin")
 
 

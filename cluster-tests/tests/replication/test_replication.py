@@ -99,7 +99,8 @@ def test_filters_and_options_limit_what_is_replicated(source, target, sites):
     exported = mc("replicate", "export", f"site/{bucket}")
     mc("replicate", "update", f"site/{bucket}", "--id=logs", "--replicate=existing-objects")
     wait_for_status(s3, before, "COMPLETED")
-    mc("replicate", "import", f"site/{bucket}", stdin=exported.encode())
+    # The case of keys does not matter.
+    mc("replicate", "import", f"site/{bucket}", stdin=exported.replace('"Filter"', '"filter"').encode())
     assert [record["rule"] for record in mc.records("replicate", "ls", f"site/{bucket}")] == json.loads(exported)[
         "Rules"
     ]
