@@ -321,7 +321,7 @@ def ready_and_ping_report_server_state(server):
     assert_equal(process.poll(), None, "exit code of ready while the server is unreachable")
     process.kill()
     assert_equal("The cluster is unreachable" in process.communicate()[0].decode(), True, "output while waiting")
-    typed = "COMP_WORDS=(mc admin user dis); COMP_CWORD=3; _mc mc dis user; echo ${COMPREPLY[@]}"
+    typed = f"PATH={mc.home} COMP_LINE='mc admin user dis' COMP_POINT=17 _mc mc dis; echo ${{COMPREPLY[@]}}"
     completed = subprocess.run(["bash"], input=f"{mc('completion', 'bash')}\n{typed}", capture_output=True, text=True)
     assert_equal(completed.stdout, "disable\n", "bash completion")
 

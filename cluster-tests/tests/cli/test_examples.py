@@ -35,6 +35,7 @@ IDS = {
     "VERSION_ID": ("ls --versions mystore/docs/report.pdf", "versionId"),
     "LINK_ID": ("share link list mystore", "id"),
     "RESTORE_ID": ("admin config history mystore", "restoreId"),
+    "JOB_ID": ("job ls mystore", "id"),
     "BATCH_ID": ("batch list mystore", "id"),
 }
 READ_PHOTOS = {"Effect": "Allow", "Action": "s3:GetObject", "Resource": "arn:aws:s3:::photos/*"}

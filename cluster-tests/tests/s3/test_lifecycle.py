@@ -423,7 +423,9 @@ def test_client_manages_rules_and_runs_them_dry(server):
         path,
         stdin=json.dumps({"Rules": EVERY_ELEMENT}, default=datetime.datetime.isoformat).encode(),
     )
-    assert_equal(get_rules(server.client(), bucket), EVERY_ELEMENT, "rules in the form of the AWS CLI")
+    # Like mc, the client sends an empty filter as an empty prefix.
+    expected = [{**one, "Filter": {"Prefix": ""}} if one.get("Filter") == {} else one for one in EVERY_ELEMENT]
+    assert_equal(get_rules(server.client(), bucket), expected, "rules in the form of the AWS CLI")
 
 
 @pytest.mark.slow
