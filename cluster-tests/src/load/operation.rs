@@ -28,6 +28,7 @@ pub(super) async fn perform(
     // Multiplicative hashing scrambles the key order to avoid cache locality.
     let scrambled = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
     let index = match op {
+        _ if workload.shuffle.is_some() => number,
         Op::Put | Op::Multipart | Op::Delete => workload.first + number,
         Op::Get | Op::Range | Op::Head => scrambled % workload.keys.max(1),
         // Every page is full if there are enough keys.
@@ -223,6 +224,7 @@ mod tests {
             fan: 0,
             first: 0,
             keys: 3,
+            shuffle: None,
             size: 100,
             part_size,
             clients: 1,

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
-use super::body::{Bodies, VerifyMode};
+use super::body::{Bodies, VerifyMode, splitmix};
 use super::connection::{Connection, Endpoint, PayloadSigning};
 use super::operation::perform;
 use super::report::{Report, Stats, process_cpu};
@@ -107,6 +107,9 @@ pub struct Workload {
     /// Number of existing keys, for `get`, `range`, `head` and `page`.
     #[arg(long, default_value_t = 1)]
     pub keys: u64,
+    /// Visit each of the first `--keys` keys at most once, in the random order of this seed.
+    #[arg(long, value_name = "SEED", conflicts_with = "first")]
+    pub shuffle: Option<u64>,
     /// Bytes per object.
     #[arg(long, default_value_t = 4096)]
     pub size: u64,
@@ -147,6 +150,8 @@ struct RunState {
     op: Op,
     workload: Workload,
     bodies: Bodies,
+    /// The key numbers to visit, with `--shuffle`.
+    order: Option<Vec<u64>>,
     next: AtomicU64,
     clients: AtomicUsize,
 }
@@ -174,6 +179,9 @@ pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
         op,
         workload: workload.clone(),
         bodies: Bodies::new(),
+        order: workload
+            .shuffle
+            .map(|seed| shuffle_keys(workload.keys, seed)),
         next: AtomicU64::new(0),
         clients: AtomicUsize::new(0),
     });
@@ -209,6 +217,13 @@ pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
         cpu,
         stats,
     ))
+}
+
+/// Returns the numbers below `count` in a random order.
+fn shuffle_keys(count: u64, mut seed: u64) -> Vec<u64> {
+    let mut keys: Vec<u64> = (0..count).collect();
+    keys.sort_by_cached_key(|_| splitmix(&mut seed));
+    keys
 }
 
 /// Runs `clients` connections on this thread until the work is done.
@@ -274,9 +289,15 @@ async fn run_client(shared: Arc<RunState>, client: Client, deadline: Option<Inst
         if deadline.is_some_and(|deadline| started >= deadline) {
             return stats;
         }
-        let number = shared.next.fetch_add(1, Ordering::Relaxed);
+        let mut number = shared.next.fetch_add(1, Ordering::Relaxed);
         if workload.ops.is_some_and(|ops| number >= ops) {
             return stats;
+        }
+        if let Some(order) = &shared.order {
+            let Some(&key) = usize::try_from(number).ok().and_then(|at| order.get(at)) else {
+                return stats;
+            };
+            number = key;
         }
         if let Some(next) = signers.pop_front() {
             signers.push_back(connection.replace_signer(next));
