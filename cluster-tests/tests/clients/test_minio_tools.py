@@ -72,9 +72,9 @@ def test_absent_features_are_reported_as_empty(either):
     assert admin_get_encrypted(either, "idp-config/ldap/_", "")["info"] == []
 
 
-def test_help_of_settings_has_only_the_fields_that_mc_accepts(either):
+def test_help_of_settings_has_only_the_fields_that_mc_accepts(server):
     for subsystem in ("", "api"):
-        for key in admin_request(either, "GET", "help-config-kv", query=f"key=&subSys={subsystem}")["keysHelp"]:
+        for key in admin_request(server, "GET", "help-config-kv", query=f"key=&subSys={subsystem}")["keysHelp"]:
             assert key.keys() <= {"key", "type", "description", "optional", "multipleTargets"}
 
 
