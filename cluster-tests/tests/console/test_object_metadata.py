@@ -7,6 +7,7 @@ from playwright.sync_api import expect
 
 from harness import wait_until
 from harness.browser import run_shell
+from harness.gateway import HOST
 from harness.object_browser import Bucket, browse, upload
 
 
@@ -17,18 +18,25 @@ def describe(s3, target):
     return {name: value for name, value in found.items() if name not in changing}
 
 
-def test_edit_keeps_all_other_properties(server, console):
-    run_shell(
-        server,
-        """
-        sarsen mb --with-lock mystore/records
-        sarsen ownership set mystore/records BucketOwnerPreferred
-        sarsen anonymous set download mystore/records/public/
-        sarsen ilm rule add --expire-days 90 mystore/records
-        sarsen admin kms key create mystore records
-    """,
-    )
-    s3, target = server.client(), {"Bucket": "records", "Key": "a b+c"}
+def lower_copy_limit(route):
+    """Serves a script that copies every object in parts, as the console does above 5 GiB."""
+    response = route.fetch(url=route.request.url.replace(HOST, "127.0.0.1"))
+    route.fulfill(body=response.text().replace("5*2**30", "0"), content_type="text/javascript")
+
+
+@pytest.mark.parametrize("bucket", ["whole", pytest.param("in-parts", marks=pytest.mark.slow)])
+def test_edit_keeps_all_other_properties(server, console, bucket):
+    if bucket == "in-parts":
+        console.page.route("**/*.js", lower_copy_limit)
+    setup = f"""
+        sarsen mb --with-lock mystore/{bucket}
+        sarsen ownership set mystore/{bucket} BucketOwnerPreferred
+        sarsen anonymous set download mystore/{bucket}/public/
+        sarsen ilm rule add --expire-days 90 mystore/{bucket}
+        sarsen admin kms key create mystore {bucket}
+    """
+    run_shell(server, setup)
+    s3, target = server.client(), {"Bucket": bucket, "Key": "a b+c"}
     s3.put_object(
         **target,
         Body=b"text",
@@ -39,7 +47,7 @@ def test_edit_keeps_all_other_properties(server, console):
         ObjectLockMode="GOVERNANCE",
         ObjectLockRetainUntilDate=datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1),
         ServerSideEncryption="aws:kms",
-        SSEKMSKeyId="records",
+        SSEKMSKeyId=bucket,
         StorageClass="REDUCED_REDUNDANCY",
         Tagging="a=b",
         WebsiteRedirectLocation="/other",
@@ -47,9 +55,9 @@ def test_edit_keeps_all_other_properties(server, console):
     before = describe(s3, target)
     badges = "Public readVersionedObject lockLifecycle"
     console.page.reload()
-    expect(console.row("records")).to_contain_text(badges)
+    expect(console.row(bucket)).to_contain_text(badges)
     console.audit("bucket-badges")
-    console.click("records", "link")
+    console.click(bucket, "link")
     expect(console.page.locator(".path-bar")).to_contain_text(badges)
     console.click("a b+c", "link")
     console.expect_text("Governance until")
@@ -71,6 +79,7 @@ def test_edit_keeps_all_other_properties(server, console):
         "Metadata": metadata,
     }
     assert s3.get_object(**target)["Body"].read() == b"text"
+    assert ("-" in s3.head_object(**target)["ETag"]) == (bucket == "in-parts")
 
 
 @pytest.mark.slow
@@ -95,9 +104,13 @@ def test_edit_does_not_overwrite_a_concurrent_change(server, console, changed):
     assert bucket.s3.head_object(Bucket=bucket.name, Key="k")["ContentType"] == "text/theirs"
 
 
-def test_upload_does_not_store_the_cache_control_of_the_browser(server, console):
+def test_upload_keeps_the_name_and_adds_no_cache_control(server, console, tmp_path):
+    (tmp_path / "a\\b").write_text("text")
     bucket = Bucket(server)
     browse(console, bucket)
-    upload(console, {"k": b"text"})
+    console.click("Folder actions")
+    upload(console, tmp_path, "Upload folder", "menuitem")
     wait_until("the upload is stored", bucket.contents)
-    assert "CacheControl" not in bucket.s3.head_object(Bucket=bucket.name, Key="k")
+    [key] = bucket.contents()
+    assert "CacheControl" not in bucket.s3.head_object(Bucket=bucket.name, Key=key)
+    assert key == f"{tmp_path.name}/a\\b"

@@ -52,7 +52,7 @@ def test_rule_is_added_resynced_and_removed(server, target, console):
     listed = server.signed_request("GET", "/minio/admin/v3/list-remote-targets", query=f"bucket={bucket}")[2]
     assert [entry["credentials"]["accessKey"] for entry in json.loads(listed)] == [user]
     console.goto(f"/objects?bucket={bucket}&key=logs/a")
-    expect(console.page.locator(".path-bar")).to_contain_text("Replicated")
+    expect(console.page.locator(".path-bar")).to_contain_text("Replication")
     console.expect_text("ReplicationCompleted")
     console.page.go_back()
 

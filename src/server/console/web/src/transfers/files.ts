@@ -16,7 +16,8 @@ export function pickFiles({ folder = false } = {}): Promise<LocalFile[]> {
       resolve(
         [...(input.files ?? [])].map((file) => ({
           file,
-          path: file.webkitRelativePath || file.name,
+          // Chromium turns backslashes into slashes in the path, but not in the name.
+          path: file.webkitRelativePath.slice(0, -file.name.length) + file.name,
         })),
       );
       input.remove();

@@ -16,7 +16,7 @@ export function BucketBadges({ details }: { details?: BucketDetails }) {
       {details.versioningSuspended && <Badge>Versioning suspended</Badge>}
       {details.locking && <Badge>Object lock</Badge>}
       {details.lifecycle && <Badge>Lifecycle</Badge>}
-      {details.replication && <Badge>Replicated</Badge>}
+      {details.replication && <Badge>Replication</Badge>}
     </>
   );
 }

@@ -101,6 +101,7 @@ function RulesForm({ bucket, stored }: { bucket: string; stored: Rule[] }) {
       }
       onSubmit={() => saveSetting(bucket, "cors", "s3:PutBucketCORS", body)}
     >
+      {rules.length === 0 && <p class="muted">No CORS rules</p>}
       {rules.map((rule, index) => {
         const update = (change: Partial<Rule>) =>
           setRules((old) =>

@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { expectDocument, s3 } from "../../api/client";
 import { childText, children } from "../../api/xml";
 import { visible } from "../../format";
-import { may } from "../../session";
+import { may, session } from "../../session";
 import { Async, Button, Empty, IconButton, Table, Time, confirmAction, useQuery } from "../../ui";
 import { Intro } from "../common/layout";
 
@@ -35,6 +35,10 @@ async function listUploads(bucket: string, after: Upload | undefined, signal: Ab
 export function Uploads({ bucket }: { bucket: string }) {
   const [after, setAfter] = useState<Upload | undefined>(undefined);
   const query = useQuery((signal) => listUploads(bucket, after, signal), [bucket, after]);
+  // Hints apply to one folder, but the uploads can be in any.
+  const mayAbort =
+    may("s3:AbortMultipartUpload", { bucket }) ||
+    session.value?.locations.some((it) => it.bucket === bucket && it.prefix && it.write);
   const abort = ({ key, uploadId }: Upload) =>
     confirmAction({
       title: "Abort this upload?",
@@ -71,7 +75,7 @@ export function Uploads({ bucket }: { bucket: string }) {
                 cell: (upload) => (
                   <IconButton
                     icon={Trash2}
-                    hidden={!may("s3:AbortMultipartUpload", { bucket })}
+                    hidden={!mayAbort}
                     label={`Abort ${visible(upload.key)}`}
                     onClick={() => abort(upload)}
                   />

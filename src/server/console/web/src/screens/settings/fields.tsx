@@ -53,7 +53,9 @@ export function SettingFields({ help, section, changes, onChange }: Props) {
             value={value}
             disabled={Boolean(variable)}
             required={!optional}
-            placeholder={defaultText && `Default: ${defaultText}`}
+            placeholder={
+              defaultText ? `Default: ${defaultText}` : type === "path" ? "A path on each node" : ""
+            }
             type={type === "secret" ? "password" : "text"}
             autoComplete={type === "secret" ? "new-password" : "off"}
           />
