@@ -9,7 +9,7 @@ from playwright.sync_api import expect
 from harness import MIB, Server, body, shard_files, wait_until
 from harness.cli import ALIAS, client
 from harness.cluster.lab import Lab
-from harness.gateway import with_console
+from harness.gateway import Gateway, with_console
 from harness.object_browser import choose
 from harness.pools import assert_bucket_contents, fill
 
@@ -52,6 +52,8 @@ def test_map_predicts_node_failures_and_works_without_a_quorum(cluster, open_con
     expect(summary.locator(".stat-value")).to_contain_text(without_two)
 
     # A new sign-in must work too.
+    gateway = Gateway(first).sign_in()
+    wait_until("the node reports no quorum", lambda: not gateway.get("api/admin/whoami").json()["hasQuorum"], 60)
     console = open_console(first.console_url).sign_in()
     console.click("Cluster", "link")
     expect(console.region("Fault tolerance")).to_contain_text("WritesUnavailable")
