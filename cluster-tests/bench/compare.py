@@ -110,9 +110,9 @@ ROWS = [
 ]
 
 
-def row_pattern(text):
-    if not any(re.search(text, row.label, re.I) for row in ROWS):
-        raise argparse.ArgumentTypeError(f"no row matches; the rows are: {'; '.join(row.label for row in ROWS)}")
+def row_pattern(text, rows=ROWS):
+    if not any(re.search(text, row.label, re.I) for row in rows):
+        raise argparse.ArgumentTypeError(f"no row matches; the rows are: {'; '.join(row.label for row in rows)}")
     return text
 
 
@@ -147,7 +147,7 @@ def create_deployment(options, name, binary, mode, nodes):
     return kind(options, name, nodes, DRIVES_PER_NODE, binary=binary, tls=is_encrypted, variables=variables)
 
 
-def configure(deployment, mode):
+def configure(deployment, mode, parity):
     """Enables SSE-S3 if the mode has it, and checks that encryption and parity are as reported."""
     if mode == "like-for-like":
         deployment.request("PUT", f"/{BUCKET}", "encryption=", SSE_S3)
@@ -160,7 +160,7 @@ def configure(deployment, mode):
     deployment.wait_until(lambda: all(map(is_configured, deployment.ports)), "apply the encryption setting")
     backend = json.loads(deployment.request("GET", "/minio/admin/v3/info").response)["backend"]
     layout = backend["totalDrivesPerSet"], backend["standardSCParity"]
-    if layout != ([len(deployment.drives)], PARITY[len(deployment.ports)]):
+    if layout != ([len(deployment.drives)], parity):
         raise BenchError(f"{deployment.name} has an unexpected set size and parity: {layout}")
 
 
@@ -250,7 +250,7 @@ def run_deployments(options, rows, binaries, mode, nodes, scenarios):
         for name, binary in binaries.items():
             progress(f"{MODES[mode]}, {TOPOLOGIES[topologies[0]]}: starting {name} and writing the objects to read")
             deployments.append(stack.enter_context(create_deployment(options, name, binary, mode, nodes)))
-            configure(deployments[-1], mode)
+            configure(deployments[-1], mode, PARITY[nodes])
             write_datasets(options, deployments[-1], rows)
         for topology in topologies:
             if topology.endswith("-down"):

@@ -121,7 +121,7 @@ class Deployment:
     def __enter__(self):
         try:
             for _, drive in self.drives:
-                drive.mkdir(parents=True)
+                drive.mkdir(parents=True, exist_ok=True)
             if self.ca:
                 self.create_certificates()
             for port in self.ports:
@@ -163,10 +163,14 @@ class Deployment:
         process.kill()
         process.wait()
 
+    def stop(self, port):
+        self.processes[port].terminate()
+        self.processes[port].wait()
+        del self.processes[port]
+
     def restart(self, port):
         """Stops a node gracefully. Returns the seconds from its next start until it is ready."""
-        self.processes[port].terminate()
-        self.processes.pop(port).wait()
+        self.stop(port)
         started = time.monotonic()
         self.start(port)
         self.wait_until(self.is_ready, "restart", interval=0.01)

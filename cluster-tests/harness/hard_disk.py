@@ -172,12 +172,12 @@ class HardDisks(contextlib.ExitStack):
     def count_since(self, before):
         return list(map(operator.sub, self.read_counters(), before))
 
-    def wait_until_quiet(self, seconds=1.5, timeout=60):
+    def wait_until_quiet(self, seconds=8, timeout=60):
         """Waits until no disk receives a request for `seconds`. Returns False after `timeout`."""
         deadline = time.monotonic() + timeout
         last, changed = self.read_counters(), time.monotonic()
         while time.monotonic() < min(changed + seconds, deadline):
-            time.sleep(seconds / 6)
+            time.sleep(0.25)
             if (counters := self.read_counters()) != last:
                 last, changed = counters, time.monotonic()
         return changed + seconds <= deadline
