@@ -28,7 +28,7 @@ def test_rule_is_added_resynced_and_removed(server, target, console):
     fields = {"Name": "offsite", "Server URL": server.endpoint, "Access key": USER, "Secret key": PASSWORD}
     for label, value in {**fields, "Key prefix": "logs/", "Bandwidth limit (MiB/s)": "10"}.items():
         console.fill(label, value)
-    console.click("Save rule")
+    console.field("Name").press("Enter")
     console.expect_text("cannot be its own replication target")
     expect(console.dialog.get_by_role("alert")).to_be_in_viewport(ratio=1)
     console.fill("Server URL", target.endpoint)

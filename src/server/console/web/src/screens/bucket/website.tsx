@@ -152,7 +152,6 @@ function WebsiteForm({ bucket, stored }: { bucket: string; stored: Stored }) {
         }
         submitLabel="Save website"
         success="Website saved"
-        readOnly={!may("s3:PutBucketWebsite", { bucket })}
         disabled={body === format(initial)}
         command={
           body
