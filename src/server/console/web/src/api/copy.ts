@@ -1,6 +1,8 @@
 /** Server-side copies of objects of any size. */
 import { encodeQuery } from "../router";
+import { hasPublicAcl } from "./acl";
 import { expectDocument, s3 } from "./client";
+import { ignoreStatus } from "./error";
 import { abortUpload, completeUpload, createUpload, planParts } from "./multipart";
 import {
   encodeTags,
@@ -39,7 +41,7 @@ export function pickHeaders({ headers }: ObjectHead, prefixes: string[]): Record
 export async function copyObject(
   source: ObjectRef,
   target: ObjectRef,
-  { overwrite, signal }: { overwrite: boolean; signal?: AbortSignal },
+  { overwrite, keepsAcl, signal }: { overwrite: boolean; keepsAcl: boolean; signal?: AbortSignal },
 ): Promise<string> {
   const head = await headObject(source, signal);
   const keepsKey = source.bucket === target.bucket && head.headers[ENCRYPTION_HEADER] === "aws:kms";
@@ -47,6 +49,8 @@ export async function copyObject(
     head,
     keepsKey ? [...STORAGE_HEADERS, ENCRYPTION_HEADER] : STORAGE_HEADERS,
   );
+  if (keepsAcl && (await hasPublicAcl(source, signal).catch(ignoreStatus(403))))
+    storage["x-amz-acl"] = "public-read";
   const condition = overwrite ? undefined : { "If-None-Match": "*" };
   await writeCopy(source, head, target, { storage, condition, signal });
   return head.etag;

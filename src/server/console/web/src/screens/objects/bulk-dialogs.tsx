@@ -166,7 +166,7 @@ function planCopy(selection: Selection, type: "copy" | "move", destination: Dest
       const etag = await copyObject(
         source,
         { bucket, key: targetKey(source.key) },
-        { overwrite, signal },
+        { overwrite, keepsAcl: type === "move" && bucket === source.bucket, signal },
       );
       if (type === "move")
         await s3("DELETE", { ...source, headers: { "If-Match": etag }, action: "s3:DeleteObject" });

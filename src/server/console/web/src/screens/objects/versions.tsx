@@ -36,7 +36,7 @@ export async function undelete(bucket: string, key: string): Promise<void> {
 async function restore(version: ObjectRef): Promise<void> {
   const { bucket, key } = version;
   const onSubmit = async () => {
-    await copyObject(version, { bucket, key }, { overwrite: true });
+    await copyObject(version, { bucket, key }, { overwrite: true, keepsAcl: true });
     toast("Version restored");
   };
   const reason = permanentLossReason(await fetchVersioning(bucket), [{ kind: "object", key }]);
