@@ -26,6 +26,7 @@ CORE_SUITES = (
     "s3/",
     "iam/",
     "admin/test_openapi.py",
+    "admin/test_bulk_jobs.py",
     "project/test_ci.py",
     "project/test_harness.py",
     "project/test_soak.py",

@@ -69,6 +69,16 @@ def test_restore_reaches_any_earlier_state_by_adding_versions_and_can_be_undone(
         assert contents(s3, bucket) == before
 
 
+def test_undoing_a_deletion_keeps_what_others_wrote_during_it(server):
+    (s3, bucket), api = filled_bucket(server, "earlier", "k", is_versioned=True), BulkApi(server)
+    s3.delete_object(Bucket=bucket, Key="earlier")
+    with paused(server):
+        job = api.start(job_request(bucket, "delete", mode="reversible"))
+        put(s3, bucket, "new", b"")
+    api.run(api.wait(job, "incomplete")["undo"])
+    assert list_keys(s3, bucket) == ["k", "new"]
+
+
 def test_restore_keeps_attributes_encryption_and_etag(server):
     s3, bucket = filled_bucket(server, is_versioned=True)
     s3.put_bucket_ownership_controls(Bucket=bucket, OwnershipControls={"Rules": [{"ObjectOwnership": "ObjectWriter"}]})

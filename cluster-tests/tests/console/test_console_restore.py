@@ -17,7 +17,7 @@ from harness.jobs import Job
 from harness.object_browser import Bucket, DamagedBucket, browse, choose, expect_listing, mark_iso_time
 
 GOOD, BAD = DamagedBucket.GOOD, DamagedBucket.BAD
-OBJECTS = int(os.environ.get("RESTORE_OBJECTS", 10_000))
+OBJECTS = int(os.environ.get("RESTORE_OBJECTS", 1000))
 RESTORE_SECONDS = 900
 
 

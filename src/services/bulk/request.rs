@@ -93,9 +93,14 @@ fn check_destination(request: &BulkRequest, destination: &Destination) -> Result
 /// Returns the request that reverts a job, if it has ended and only added versions.
 pub fn undo_request(job: &BulkJob) -> Option<BulkRequest> {
     (job.state != BulkState::Running && job.request.action.is_reversible()).then(|| BulkRequest {
-        action: BulkAction::Restore {
-            time_ms: job.started_ms,
-            keep_new: false,
+        action: match job.request.action {
+            BulkAction::Delete { .. } => BulkAction::Undelete {
+                since_ms: job.started_ms + 1,
+            },
+            _ => BulkAction::Restore {
+                time_ms: job.started_ms,
+                keep_new: false,
+            },
         },
         cutoff_ms: Some(job.updated_ms),
         expected_keys: None,

@@ -115,8 +115,9 @@ function UndoDialog({ id, undo }: { id: string; undo: BulkRequest }) {
       requests={[undo]}
     >
       <p>
-        {describeRequest(undo)}, when the job started. This also reverts what others changed there
-        before it ended. Objects that changed later are skipped.
+        {describeRequest(undo)}. This also reverts what others{" "}
+        {undo.action.type === "undelete" ? "deleted" : "changed"} there during the job. Objects that
+        changed later are skipped.
       </p>
     </PreviewDialog>
   );
