@@ -114,6 +114,10 @@ class Shell:
             if f"${name}" in code:
                 listing = self.sarsen(*command.split(), "--json")
                 self.sarsen.variables[name] = re.search(f'"{field}":"(.*?)"', listing)[1]
+        # The job must not finish before it is cancelled.
+        for command, action in [("undo --detach", "pause"), ("job resume", "resume")]:
+            if command in code:
+                self.sarsen("admin", "jobs", action, "mystore", "bulk")
         if "$TEMPORARY_KEY" in code:
             self.sarsen.variables["TEMPORARY_KEY"] = sts.assume(self.server, "alice", SECRET)["user"]
         if re.search("sarsen server|cluster-state (restore|recover)", code):
