@@ -1,5 +1,6 @@
 //! Merges ordered index scans from a read quorum of a set, key by key.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drive::{RecordKey, Scan, ScanPage, Status};
@@ -66,6 +67,8 @@ pub(crate) struct SetScan {
     /// returned key.
     skipping_cursors: Vec<usize>,
     spare_drives: Vec<usize>,
+    /// For each drive that was replaced, the index key up to which its former cursor relies on it.
+    replaced_at: BTreeMap<usize, Vec<u8>>,
     scan: Scan,
 }
 
@@ -103,6 +106,7 @@ impl SetScan {
             cursors: Vec::new(),
             skipping_cursors: Vec::new(),
             spare_drives,
+            replaced_at: BTreeMap::new(),
             scan,
         };
         let start = this.scan.start.clone();
@@ -190,14 +194,26 @@ impl SetScan {
                     first
                 }
             };
-            let request = (
-                cursor_to_retry,
-                self.spare_drives.pop().ok_or(NO_READ_QUORUM)?,
-            );
+            let request = match self.take_spare(cursor_to_retry) {
+                Some(spare) => (cursor_to_retry, spare),
+                None if in_flight.iter().any(|request| request.0 == cursor_to_retry) => continue,
+                None => return Err(NO_READ_QUORUM),
+            };
             in_flight.push(request);
             running.push(self.request_page(request));
         }
         Ok(())
+    }
+
+    /// Takes a spare drive that can continue a cursor.
+    ///
+    /// A page shows that its drive has no further key before the next page. A replaced drive must
+    /// not serve that range for another cursor, because it would count twice toward the quorum.
+    fn take_spare(&mut self, cursor_index: usize) -> Option<usize> {
+        let start = self.cursors.get(cursor_index)?.page.next.as_ref();
+        let can_continue = |spare: &usize| self.replaced_at.get(spare) <= start;
+        let position = self.spare_drives.iter().rposition(can_continue)?;
+        Some(self.spare_drives.remove(position))
     }
 
     /// Requests a cursor's next page from a drive.
@@ -226,6 +242,11 @@ impl SetScan {
     ) {
         let (cursor_index, drive_index) = page_request;
         if let Some(cursor) = self.cursors.get_mut(cursor_index) {
+            if cursor.drive_index != drive_index
+                && let Some(next) = cursor.page.next.take()
+            {
+                self.replaced_at.insert(cursor.drive_index, next);
+            }
             *cursor = Cursor {
                 drive_index,
                 page,

@@ -1,14 +1,16 @@
 //! Checks object listings against a sorted map.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use drive::Fault;
 use proptest::prelude::{ProptestConfig, Strategy, any, proptest};
 use proptest::{collection, option, prop_oneof, sample};
 use quorum::ProtocolRule;
 use store::{ListItem, ListRequest, Store};
+use tokio::time::sleep;
 
-use crate::fixture::{Fixture, delete, in_paused_time, list_request, put};
+use crate::fixture::{Fixture, delete, in_paused_time, list_request, put, quiesce};
 
 type Model = BTreeMap<String, u64>;
 
@@ -129,7 +131,7 @@ async fn run_case(steps: Vec<Step>, requests: Vec<ListRequest>) {
                     .for_each(|drive| drive.clear_fault(Fault::Offline));
                 fixture.drives[drive_index].inject_fault(Fault::Offline);
             }
-            Step::Quiesce => crate::fixture::quiesce().await,
+            Step::Quiesce => quiesce().await,
         }
     }
     for request in requests {
@@ -159,7 +161,7 @@ async fn listing_fails_without_read_quorum() {
     let fixture = Fixture::new(2, 2);
     let store = fixture.store(1);
     put(&store, "k", b"x").await;
-    crate::fixture::quiesce().await;
+    quiesce().await;
     fixture.drives[..2]
         .iter()
         .for_each(|drive| drive.inject_fault(Fault::Offline));
@@ -185,7 +187,7 @@ async fn drive_replaced_during_listing_hides_no_key() {
     fixture.drives[0].wipe();
     fixture.drives[0].inject_fault(Fault::Stall);
     let replace = async {
-        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        sleep(Duration::from_millis(1)).await;
         fixture.drives[0].inject_fault(Fault::Rebuilding);
         fixture.drives[0].clear_fault(Fault::Stall);
     };
@@ -198,4 +200,41 @@ async fn drive_replaced_during_listing_hides_no_key() {
 fn listing_from_rebuilding_drive_is_caught() {
     quorum::disable_rule(ProtocolRule::ListOnlyVotingDrives);
     drive_replaced_during_listing_hides_no_key();
+}
+
+/// A drive that missed a key stalls and is replaced. Then the other drive of the listing stalls.
+#[tokio::test(start_paused = true)]
+async fn replaced_drive_does_not_count_twice() {
+    for first in 0..3 {
+        let fixture = Fixture::new(1, 2);
+        let store = fixture.store(1);
+        let [stale, other] = [first, (first + 1) % 3].map(|index| &fixture.drives[index]);
+        put(&store, "z", b"x").await;
+        for name in ["a", "b", "c", "d", "e", "f"] {
+            if name == "c" {
+                quiesce().await;
+                stale.inject_fault(Fault::Offline);
+            }
+            put(&store, name, b"x").await;
+            delete(&store, name).await.unwrap();
+        }
+        put(&store, "missed", b"x").await;
+        sleep(Duration::from_secs(600)).await;
+        stale.clear_fault(Fault::Offline);
+        let stall_in_turn = async {
+            other.inject_fault(Fault::Stall);
+            sleep(Duration::from_millis(1)).await;
+            stale.inject_fault(Fault::Stall);
+            other.clear_fault(Fault::Stall);
+            sleep(Duration::from_millis(40)).await;
+            other.inject_fault(Fault::Stall);
+            sleep(Duration::from_millis(60)).await;
+            stale.clear_fault(Fault::Stall);
+            quiesce().await;
+            other.clear_fault(Fault::Stall);
+        };
+        let request = list_request("", None, 1);
+        let ((), page) = tokio::join!(stall_in_turn, store.list(&request));
+        assert_eq!(page.unwrap().entries[0].name(), "missed");
+    }
 }
