@@ -223,6 +223,34 @@ def test_jobs_are_private_and_limited_by_the_policy_of_their_key(server):
         api.control("cancel", job, code=404)
 
 
+def owner_and_listing_key(server):
+    name, _ = new_user(server, "readwrite")
+    limits = policy(statement("Allow", "s3:ListBucket", "*"))
+    key, secret = new_service_account(admin(server, name, SECRET), policy=limits)
+    return BulkApi(server, user=name, secret=SECRET), BulkApi(server, user=key, secret=secret)
+
+
+def test_job_of_a_limited_key_cannot_be_resumed_with_the_rights_of_its_user(server):
+    (_, bucket), (owner, limited) = filled_bucket(server, "k"), owner_and_listing_key(server)
+    job = limited.run(job_request(bucket, "delete", mode="current"), "stopped")
+    assert limited.caller["user"] in owner.control("resume", job, code=403)["Message"]
+
+
+def test_limited_key_neither_blocks_nor_evicts_the_jobs_of_its_user(server):
+    owner, limited = owner_and_listing_key(server)
+    request = job_request(server.bucket(), "delete", mode="current")
+    first = owner.run(request)
+    with paused(server):
+        for _ in range(12):
+            limited.control("cancel", limited.start(request))
+        for _ in range(8):
+            limited.start(request)
+        limited.start(request, code=409)
+        second = owner.start(request)
+    owner.wait(second)
+    owner.status(first)
+
+
 def test_job_has_the_address_of_its_caller_and_ends_with_its_bucket():
     with Server(drives=1, variables={"SARSEN_TRUSTED_PROXIES": "127.0.0.1"}) as server:
         s3, bucket = filled_bucket(server, "k")

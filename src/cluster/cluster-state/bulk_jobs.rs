@@ -32,6 +32,9 @@ pub struct JobCaller {
     pub user: String,
     /// Whether the user may use the reserve for administrators.
     pub is_administrator: bool,
+    /// Whether the credential has a session policy or service account policy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_policy: bool,
     /// The credential. Its secret key is erased when the job ends.
     pub credential: Credential,
     /// The session token, or empty. It is erased too.
@@ -42,6 +45,14 @@ pub struct JobCaller {
     pub is_secure: bool,
     /// Whether it used TLS 1.3.
     pub is_tls13: bool,
+}
+
+impl JobCaller {
+    /// Returns whether two callers count against the same limits. A user's credentials with a policy
+    /// share a second set, so that a leaked one cannot keep the user from restoring.
+    fn shares_limits(&self, other: &Self) -> bool {
+        self.user == other.user && self.has_policy == other.has_policy
+    }
 }
 
 /// A bulk job.
@@ -145,7 +156,7 @@ impl State {
         match change {
             BulkChange::Start { caller, .. } => {
                 check_capacity(&self.bulk_jobs, caller)?;
-                make_room(self.bulk_jobs.make_mut(), &caller.user);
+                make_room(self.bulk_jobs.make_mut(), caller);
             }
             BulkChange::Resume {
                 caller,
@@ -204,7 +215,7 @@ impl State {
 fn check_capacity(jobs: &BulkJobs, caller: &JobCaller) -> Result<(), CommandError> {
     let running = || jobs.values().filter(|job| job.state == BulkState::Running);
     let own = running()
-        .filter(|job| job.caller.user == caller.user)
+        .filter(|job| job.caller.shares_limits(caller))
         .count();
     let total_max = match own {
         _ if caller.is_administrator => RUNNING_JOBS_MAX,
@@ -218,18 +229,22 @@ fn check_capacity(jobs: &BulkJobs, caller: &JobCaller) -> Result<(), CommandErro
     }
 }
 
-/// At a limit, removes the job that ended first: of `user`, or else of the user who has the most.
-fn make_room(jobs: &mut BulkJobs, user: &str) {
-    let count = |user: &str| jobs.values().filter(|job| job.caller.user == user).count();
-    let is_user_full = count(user) >= USER_RECORDS_MAX;
+/// At a limit, removes the job that ended first: of `caller`, or else of the user who has the most.
+fn make_room(jobs: &mut BulkJobs, caller: &JobCaller) {
+    let count = |caller: &JobCaller| {
+        jobs.values()
+            .filter(|job| job.caller.shares_limits(caller))
+            .count()
+    };
+    let is_user_full = count(caller) >= USER_RECORDS_MAX;
     if !is_user_full && jobs.len() < RECORDS_MAX {
         return;
     }
     let evicted = jobs
         .iter()
         .filter(|(_, job)| job.state != BulkState::Running)
-        .filter(|(_, job)| !is_user_full || job.caller.user == user)
-        .min_by_key(|(_, job)| (std::cmp::Reverse(count(&job.caller.user)), job.updated_ms));
+        .filter(|(_, job)| !is_user_full || job.caller.shares_limits(caller))
+        .min_by_key(|(_, job)| (std::cmp::Reverse(count(&job.caller)), job.updated_ms));
     if let Some(id) = evicted.map(|(id, _)| *id) {
         jobs.remove(&id);
     }
@@ -246,6 +261,7 @@ mod tests {
         JobCaller {
             user: user.to_owned(),
             is_administrator: user == "admin",
+            has_policy: false,
             credential: Credential {
                 access_key: user.to_owned(),
                 secret_key: "secret".to_owned(),

@@ -81,6 +81,14 @@ impl BulkOp {
                 continue_on_error,
             } => {
                 let (id, job) = find(&id, None, ctx)?;
+                if job.caller.has_policy && job.caller.credential.access_key != ctx.access_key() {
+                    let message = format!(
+                        "The job was started by the access key {}, which has its own policy. Resume \
+                         it with that key, or start a new job.",
+                        job.caller.credential.access_key
+                    );
+                    return Err(S3Error::new(ErrorCode::AccessDenied, message));
+                }
                 if !matches!(job.state, BulkState::Stopped | BulkState::Cancelled) {
                     return Err(invalid_argument(
                         "Only a stopped or cancelled job can be resumed.",
@@ -128,10 +136,15 @@ fn user_name(ctx: &AdminContext) -> &str {
     ctx.requester.identity().user().unwrap_or(ROOT_PRINCIPAL)
 }
 
+fn has_policy(ctx: &AdminContext) -> bool {
+    CredentialLimits::of(ctx.requester.identity(), &ctx.state).has_policy
+}
+
 fn job_caller(ctx: &AdminContext) -> JobCaller {
     JobCaller {
         user: user_name(ctx).to_owned(),
         is_administrator: ctx.requester.principal(&ctx.state) == Principal::Administrator,
+        has_policy: has_policy(ctx),
         credential: Credential {
             access_key: ctx.access_key().to_owned(),
             secret_key: ctx.secret.reveal().to_owned(),
@@ -146,10 +159,9 @@ fn job_caller(ctx: &AdminContext) -> JobCaller {
 /// Returns whether the job is the caller's. A credential with its own policy has only the jobs that
 /// it started, because the others name objects that it may not list.
 fn is_owner(job: &BulkJob, ctx: &AdminContext) -> bool {
-    let has_policy = CredentialLimits::of(ctx.requester.identity(), &ctx.state).has_policy;
     !job.is_orphaned
         && job.caller.user == user_name(ctx)
-        && (!has_policy || job.caller.credential.access_key == ctx.access_key())
+        && (!has_policy(ctx) || job.caller.credential.access_key == ctx.access_key())
 }
 
 /// Looks up a job of the caller, or of any user if the caller is allowed `admin_action`.
