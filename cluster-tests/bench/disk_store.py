@@ -68,6 +68,8 @@ class Store:
         self.stop()
         self.start()
         self.server.wait_until(lambda: self.server.request("PUT", f"/{BUCKET}/probe"), "accept writes")
+        # Cached pages hide the holes of a spare log segment, which Sarsen fills once it finds them.
+        self.evict_open_files()
         self.finish_deferred_work(has_writes=True)
         self.evict_open_files()
         self.disks.set_delays(True)

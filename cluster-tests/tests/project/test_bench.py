@@ -8,9 +8,9 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench import compare
+from bench import compare, disks
 from bench.report import Report, publish
-from harness import BINARY, ROOT
+from harness import BINARY, KIB, MIB, ROOT
 
 ROW = next(row for row in compare.ROWS if row.label == "GET 4 KiB, 64 clients")
 
@@ -77,3 +77,29 @@ def test_comparison_with_a_baseline_verifies_requests_over_tls(tmp_path):
     rows = raw["scenarios"][0]["rows"].values()
     results = [result for row in rows for name in ("Sarsen", "Baseline") for result in row[name]]
     assert [(result["ops"] > 0, result["failures"]) for result in results] == [(True, {})] * 4
+
+
+@pytest.mark.parametrize(
+    ("rate", "busiest_seconds", "cells", "is_met"),
+    [(40, 1, "4.00 | 4.00", True), (20, 1, "**2.00** | 4.00", False), (40, 2, "4.00 | **2.00**", False)],
+)
+def test_disk_report_checks_both_the_rate_and_the_disk_limit(tmp_path, rate, busiest_seconds, cells, is_met):
+    minio = {"ops": 50, "rate": 10, "utilization": 0.8, "busiest_seconds": 4}
+    minio |= {"seeks": 800, "flushes": 0, "bytes_read": 51200, "bytes_written": 0}
+    by_name = {"Sarsen": minio | {"rate": rate, "busiest_seconds": busiest_seconds, "seeks": 100}, "MinIO": minio}
+    report = Report(argparse.Namespace(output=tmp_path, command="disks"))
+    disks.write_report(report, {"LIST": by_name, "GET 4 KiB": {"MinIO": minio}}, list(by_name), 16)
+    text = report.save()
+    assert f"| {cells} | ≥ 3 |" in text and report.is_met == is_met
+    assert "| LIST | 2.00 / 16.0 | 0 / 0 | 1.00 / 1.00 | 0 / 0 |" in text
+    assert "| GET 4 KiB | – / 10.0 |" in text
+
+
+@pytest.mark.root
+@pytest.mark.slow
+def test_disk_suite_reads_each_object_from_disk_and_rebuilds_a_drive(tmp_path):
+    selection = ["--servers", "sarsen", "--drives", "4", "--scale", "0.05", "--rows", "^(get 1 MiB|rebuild 4 KiB)$"]
+    rows = run_bench(tmp_path, "disks", *selection)["rows"]
+    get, rebuild = rows["GET 1 MiB"]["Sarsen"], rows["Rebuild 4 KiB"]["Sarsen"]
+    assert get["bytes_read"] >= get["ops"] * MIB > 0
+    assert rebuild["bytes_written"] >= rebuild["ops"] * 2 * KIB > 0
