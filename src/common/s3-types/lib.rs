@@ -122,7 +122,7 @@ pub use xml::{
 pub use xml::{ReplicationRule, parse_replication, replication_configuration};
 pub use xml::{
     check_lifecycle_for_lock, expiration_header, lifecycle_configuration, parse_lifecycle,
-    rule_id_header,
+    parse_lifecycle_with_warning, rule_id_header,
 };
 
 /// The response header that describes a part of an accepted configuration that has no effect.

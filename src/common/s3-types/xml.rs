@@ -31,7 +31,7 @@ pub use delete::{
 };
 pub use lifecycle::{
     check_lifecycle_for_lock, expiration_header, lifecycle_configuration, parse_lifecycle,
-    rule_id_header,
+    parse_lifecycle_with_warning, rule_id_header,
 };
 pub use list::{ListedObject, Page, object_list, object_list_v2};
 pub use metadata::ListedMetadata;

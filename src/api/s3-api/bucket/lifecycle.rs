@@ -51,7 +51,8 @@ pub(crate) async fn put(
 ) -> Result<S3Response, S3Error> {
     req.bucket(&op.bucket)?;
     let (req, document) = req.read_document(handler).await?;
-    let mut rules = s3_types::parse_lifecycle(&document)?.to_vec();
+    let (rules, warning) = s3_types::parse_lifecycle_with_warning(&document)?;
+    let mut rules = rules.to_vec();
     for rule in &mut rules {
         rule.transition_minimum_varies = req.hints.transition_minimum_varies;
     }
@@ -60,11 +61,6 @@ pub(crate) async fn put(
         s3_types::check_lifecycle_for_lock(&rules)?;
     }
     set(handler, &op, &req, Some(rules.clone())).await?;
-    // Clients append new rules, so the last warning is the most relevant.
-    let warning = rules.iter().rev().find_map(|rule| {
-        let id = s3_types::rule_id_header(rule);
-        Some(format!("Lifecycle rule `{id}` {}.", rule.warning()?))
-    });
     let response = S3Response::empty(StatusCode::OK).with_warning(op.bucket.as_str(), warning);
     Ok(with_transition_minimum(response, &rules))
 }

@@ -22,6 +22,8 @@ const RULES_MAX: usize = 1000;
 const ID_CHARS_MAX: usize = 255;
 const PREFIX_LEN_MAX: usize = 1024;
 const DAY_MS: u64 = 86_400_000;
+const WHOLE_BUCKET_WARNING: &str = "deletes from the whole bucket, because an empty Tag and an \
+                                    ObjectSizeLessThan of 0 count as absent";
 
 const LARGER_THAN: &str = "ObjectSizeGreaterThan";
 const SMALLER_THAN: &str = "ObjectSizeLessThan";
@@ -42,12 +44,21 @@ const ALL_VERSIONS: &str = "ExpiredObjectAllVersions";
 /// - `InvalidArgument`, `InvalidRequest` or `InvalidTag` for an invalid value or combination.
 /// - `NotImplemented` for transitions.
 pub fn parse_lifecycle(body: &[u8]) -> Result<Rules, S3Error> {
+    parse_lifecycle_with_warning(body).map(|(rules, _)| rules)
+}
+
+/// Like [`parse_lifecycle`], but also describes a rule that may not do what its author intended.
+///
+/// # Errors
+///
+/// The same as [`parse_lifecycle`].
+pub fn parse_lifecycle_with_warning(body: &[u8]) -> Result<(Rules, Option<String>), S3Error> {
     let roots = ["LifecycleConfiguration", "BucketLifecycleConfiguration"];
     let root = Element::parse_any(body, &roots, BODY_MAX)?;
     // MinIO's exports contain the time of the last change.
     root.allow_only(&["Rule", "ExpiryUpdatedAt"])?;
-    let elements = root.children.iter().filter(|child| child.name == "Rule");
-    let mut rules = elements.map(parse_rule).collect::<Result<Vec<_>, _>>()?;
+    let elements = || root.children.iter().filter(|child| child.name == "Rule");
+    let mut rules = elements().map(parse_rule).collect::<Result<Vec<_>, _>>()?;
     if rules.is_empty() {
         return Err(ErrorCode::MalformedXML.into());
     }
@@ -66,7 +77,34 @@ pub fn parse_lifecycle(body: &[u8]) -> Result<Rules, S3Error> {
             return Err(S3Error::invalid_argument("ID", &rule.id, message));
         }
     }
-    Ok(rules.into())
+    // Clients append new rules, so the last warning is the most relevant. Data loss comes first.
+    let mut newest_first = rules.iter().rev();
+    let warning = newest_first
+        .clone()
+        .zip(elements().rev())
+        .find(|(rule, element)| expires_whole_bucket(rule) && has_dropped_condition(element))
+        .map(|(rule, _)| (rule, WHOLE_BUCKET_WARNING))
+        .or_else(|| newest_first.find_map(|rule| Some((rule, rule.warning()?))))
+        .map(|(rule, text)| format!("Lifecycle rule `{}` {text}.", rule_id_header(rule)));
+    Ok((rules.into(), warning))
+}
+
+/// Returns whether a rule deletes versions, and its filter excludes none that has data.
+fn expires_whole_bucket(rule: &Rule) -> bool {
+    let filter = &rule.filter;
+    rule.expires_versions()
+        && filter.key_prefix().is_empty()
+        && filter.tags.is_empty()
+        && filter.smaller_than.is_none()
+        && matches!(filter.larger_than, None | Some(0))
+}
+
+/// Returns whether an element contains a condition that the parser treats as absent.
+fn has_dropped_condition(element: &Element) -> bool {
+    match element.name.as_str() {
+        "Tag" | SMALLER_THAN => is_unset(element),
+        _ => element.children.iter().any(has_dropped_condition),
+    }
 }
 
 fn parse_rule(element: &Element) -> Result<Rule, S3Error> {

@@ -11,12 +11,13 @@ use crate::import::Shape::{Date, Flag, List, Number, Object, Positive, Text};
 use crate::import::{self, Fields, TAGS, is_empty};
 
 pub(super) const ROOT: &str = "LifecycleConfiguration";
+pub(super) const SMALLER_THAN: &str = "ObjectSizeLessThan";
 
 const AND: Fields = &[
     ("Prefix", Text),
     ("Tag|Tags", TAGS),
     ("ObjectSizeGreaterThan", Number),
-    ("ObjectSizeLessThan", Positive),
+    (SMALLER_THAN, Number),
 ];
 const FILTER: Fields = &[AND[0], AND[1], AND[2], AND[3], ("And", Object(AND))];
 const EXPIRATION: Fields = &[
@@ -70,6 +71,13 @@ pub(super) fn parse_rules(text: &str) -> Result<Vec<Value>, Error> {
     let unset = [json!([{ "Days": 0 }]), json!([{ "NoncurrentDays": 0 }])];
     for rule in rules.iter_mut().filter_map(Value::as_object_mut) {
         rule.retain(|_, action| !unset.contains(action));
+        // A server can only warn that the rule has no filter left if it receives the zero.
+        if let Some(filter) = rule.get_mut("Filter")
+            && remove_zero_size_limit(filter)
+            && is_empty(filter)
+        {
+            *filter = json!({ SMALLER_THAN: 0 });
+        }
         if let Some(filter) = rule.get_mut("Filter")
             && filter["And"].is_null()
             && (filter.as_object().map_or(0, Map::len) > 1 || filter["Tag"][1].is_object())
@@ -78,6 +86,19 @@ pub(super) fn parse_rules(text: &str) -> Result<Vec<Value>, Error> {
         }
     }
     Ok(rules)
+}
+
+/// Removes an upper size bound of 0, which stands for none. Returns whether there was one.
+fn remove_zero_size_limit(filter: &mut Value) -> bool {
+    let Some(conditions) = filter.as_object_mut() else {
+        return false;
+    };
+    let was_nested = conditions
+        .get_mut("And")
+        .is_some_and(remove_zero_size_limit);
+    let is_zero = conditions.get(SMALLER_THAN) == Some(&json!(0));
+    conditions.retain(|name, value| !(is_empty(value) || is_zero && name == SMALLER_THAN));
+    is_zero || was_nested
 }
 
 /// Returns the rules of a configuration.

@@ -5,13 +5,13 @@ use s3_types::{TagTarget, iso8601};
 use serde_json::{Map, Value, json};
 use types::Timestamp;
 
+use super::document::SMALLER_THAN;
 use crate::commands::admin::keys::parse_date;
 use crate::commands::find::parse_size;
 use crate::error::Error;
 use crate::tags;
 
 const LARGER_THAN: &str = "ObjectSizeGreaterThan";
-const SMALLER_THAN: &str = "ObjectSizeLessThan";
 const NONCURRENT: &str = "NoncurrentVersionExpiration";
 const NONCURRENT_TRANSITION: &str = "NoncurrentVersionTransition";
 
@@ -25,7 +25,7 @@ pub(crate) struct RuleFlags {
     #[arg(long)]
     tags: Option<String>,
     /// Only match versions smaller than SIZE, such as 1MiB.
-    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    #[arg(long, value_name = "SIZE", value_parser = parse_size_limit)]
     size_lt: Option<u64>,
     /// Only match versions larger than SIZE.
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
@@ -144,6 +144,14 @@ impl RuleFlags {
                 other => *other = json!({ name: value }),
             }
         }
+    }
+}
+
+/// Parses an upper bound. Servers treat 0 as no bound, so the rule would match every size.
+fn parse_size_limit(text: &str) -> Result<u64, String> {
+    match parse_size(text)? {
+        0 => Err("no object is smaller than 0 bytes; use 1 to match empty objects".to_owned()),
+        size => Ok(size),
     }
 }
 
