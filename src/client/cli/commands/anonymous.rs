@@ -8,6 +8,7 @@ use http::Method;
 use s3_client::{AnonymousAccess, ApiRequest, S3Client};
 use serde_json::{Value, json};
 
+use super::bucket_access::has_acls;
 use crate::error::Error;
 use crate::list::Depth;
 use crate::location::{Location, RemotePath};
@@ -139,6 +140,7 @@ impl AnonymousCommand {
                 put_policy(&client, &target.bucket, &policy).await?;
                 // Report the resulting state, since subfolders may still be public.
                 let name = permission_name(&policy, &target);
+                warn_about_acls(session, path, *permission).await;
                 report("set", name, format!("set to `{name}`"))
             }
             Self::SetJson { file, .. } => {
@@ -161,6 +163,7 @@ impl AnonymousCommand {
                 let name = permission_name(&policy, &target);
                 let (operation, line) = match self {
                     Self::Get { .. } => {
+                        warn_about_acls(session, path, granted_permission(&policy, &target)).await;
                         ("get", format!("Access permission for `{path}` is `{name}`"))
                     }
                     _ => ("get-json", format!("{policy:#}")),
@@ -175,6 +178,16 @@ impl AnonymousCommand {
             ),
             Self::Links { .. } => print_public_urls(session, &client, &target, depth).await,
         }
+    }
+}
+
+/// Warns if ACLs can allow the downloads that the policy's `permission` does not.
+async fn warn_about_acls(session: &Session, path: &str, permission: Permission) {
+    if !permission.allows_read() && has_acls(session, path).await {
+        session.warn(
+            "The bucket has ACLs enabled, which can keep objects public. To disable them, run \
+             `ownership set ALIAS/BUCKET BucketOwnerEnforced`.",
+        );
     }
 }
 

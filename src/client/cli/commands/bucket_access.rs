@@ -158,6 +158,17 @@ impl OwnershipCommand {
     }
 }
 
+/// Returns whether the object ownership of a bucket enables ACLs; `false` if it cannot be read.
+pub(super) async fn has_acls(session: &Session, path: &str) -> bool {
+    let bucket = BucketPath {
+        path: path.to_owned(),
+    };
+    let ownership = OWNERSHIP
+        .read(session, &bucket, parse_ownership_controls)
+        .await;
+    matches!(ownership, Ok(Some(ownership)) if ownership.enables_acls())
+}
+
 impl Setting {
     /// Replaces the setting, or removes it if there is no document.
     async fn write(
