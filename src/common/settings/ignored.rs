@@ -36,11 +36,7 @@ const TUNING: &[Group] = tuning! {
         TEXT: list_quorum replication_priority;
     }
     batch { DURATION: expiration_workers_wait keyrotation_workers_wait replication_workers_wait; }
-    browser {
-        NUMBER: hsts_seconds;
-        SWITCH: hsts_include_subdomains hsts_preload;
-        TEXT: csp_policy referrer_policy;
-    }
+    browser { TEXT: csp_policy referrer_policy; }
     callhome { SWITCH: enable; DURATION: frequency; }
     compression { SWITCH: enable allow_encryption; TEXT: extensions mime_types; }
     drive { DURATION: max_timeout; }

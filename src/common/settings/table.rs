@@ -286,6 +286,15 @@ table! {
         MANUAL_URL: Uri = base_url();
     }
 
+    pub mod browser = Runtime("browser", "HTTP Strict Transport Security (HSTS) of the console") {
+        /// How long browsers must use HTTPS for the console's host, in seconds; 0 sends no header.
+        HSTS_SECONDS: u64 = number!(), default("0"), labelled("HSTS duration (seconds)");
+        /// Apply HSTS to subdomains too.
+        HSTS_INCLUDE_SUBDOMAINS: bool = switch(), default("off"), labelled("Include subdomains");
+        /// Allow browser vendors to add the host to their HSTS preload lists.
+        HSTS_PRELOAD: bool = switch(), default("off"), labelled("Preload");
+    }
+
     pub mod identity_openid = Targets("identity_openid", "OIDC identity providers") {
         /// Enable the provider.
         ENABLE: bool = switch(), default("on");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use admin_api::OidcProvider;
 use futures_util::future::BoxFuture;
-use http::Request;
+use http::{HeaderValue, Request};
 use iam::IncomingBody;
 use server_http::listen::Caller;
 use zeroize::Zeroizing;
@@ -27,6 +27,8 @@ pub struct ApiSettings {
     pub has_ldap: bool,
     /// The OIDC providers.
     pub oidc: Vec<OidcProvider>,
+    /// The `Strict-Transport-Security` header of HTTPS responses.
+    pub hsts: Option<HeaderValue>,
 }
 
 /// The services that the console needs from its node.

@@ -1,13 +1,13 @@
 //! Routes the requests on the console port.
 
 use futures_util::future::BoxFuture;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, STRICT_TRANSPORT_SECURITY};
 use http::request::Parts;
 use http::{Method, Request, StatusCode};
 use iam::IncomingBody;
 use s3_types::{Query, S3Error};
 use serde_json::json;
-use server_http::listen::{Caller, Service};
+use server_http::listen::{Caller, Scheme, Service};
 use server_http::proxies::resolve_caller;
 
 use crate::api_client::ApiClient;
@@ -35,9 +35,17 @@ impl Service for Console {
         // Boxed so that the future is compiled in this crate and not again in the caller's.
         let response: BoxFuture<'_, ConsoleResponse> = Box::pin(async move {
             let (head, body) = request.into_parts();
+            let caller = resolve_caller(&self.options.proxies, caller, &head.headers);
             let result = route(self, &head, body, caller).await;
             let mut response = result.unwrap_or_else(Error::into_response);
             add_default_headers(response.headers_mut());
+            if caller.scheme == Scheme::Https
+                && let Some(hsts) = self.backend.settings().hsts.clone()
+            {
+                response
+                    .headers_mut()
+                    .insert(STRICT_TRANSPORT_SECURITY, hsts);
+            }
             let path = head.uri.path();
             let label = route_label(strip_sub_path(self, path).unwrap_or(path));
             self.counters().record_request(label, response.status());
@@ -61,7 +69,7 @@ async fn route(
         console,
         head,
         query: Query::parse(head.uri.query().unwrap_or_default())?,
-        caller: resolve_caller(&console.options.proxies, caller, &head.headers),
+        caller,
     };
     let path = head.uri.path();
     let path = match strip_sub_path(console, path) {

@@ -11,6 +11,7 @@ use settings::table::{api, heal, limits, region, s3, scanner, site, storage_clas
 
 use crate::error::Error;
 use crate::variables::{Variable, Variables};
+use crate::web_console::{ConsoleConfig, read_hsts};
 use crate::{
     Config, CorsOrigins, Limits, drives, identity, notify_targets, trust, webhooks, website,
 };
@@ -79,6 +80,10 @@ impl Config {
                 ..self.limits.clone()
             },
             cors_origins: CorsOrigins::read(&vars, &mut warnings),
+            console: ConsoleConfig {
+                hsts: read_hsts(&vars)?,
+                ..self.console.clone()
+            },
             trust: trust::read(&vars)?,
             website: website::read(&vars)?,
             maintenance: maintenance_config(&vars)?,

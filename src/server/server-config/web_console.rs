@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use http::Uri;
-use settings::table::{console, general};
+use settings::table::{browser, console, general};
 
 use crate::error::Error;
 use crate::nodes::NodeAddress;
@@ -36,6 +36,8 @@ pub struct ConsoleConfig {
     pub manual_dir: Option<PathBuf>,
     /// The URL of a copy of the manual, which takes precedence. It ends with a slash.
     pub manual_url: Option<Uri>,
+    /// The value of `Strict-Transport-Security`, if enabled. It can change at runtime.
+    pub hsts: Option<String>,
 }
 
 impl ConsoleConfig {
@@ -88,7 +90,21 @@ pub(crate) fn read(
         assets_dir,
         manual_dir: vars.optional(&console::MANUAL_DIR)?,
         manual_url: vars.optional(&console::MANUAL_URL)?,
+        hsts: read_hsts(vars)?,
     })
+}
+
+/// Builds the value of `Strict-Transport-Security` (RFC 6797, 6.1).
+pub(crate) fn read_hsts(vars: &Variables) -> Result<Option<String>, Error> {
+    let seconds = vars.get(&browser::HSTS_SECONDS)?;
+    let mut value = format!("max-age={seconds}");
+    if vars.get(&browser::HSTS_INCLUDE_SUBDOMAINS)? {
+        value.push_str("; includeSubDomains");
+    }
+    if vars.get(&browser::HSTS_PRELOAD)? {
+        value.push_str("; preload");
+    }
+    Ok((seconds > 0).then_some(value))
 }
 
 #[cfg(test)]

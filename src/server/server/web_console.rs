@@ -230,5 +230,6 @@ fn api_settings(config: Config) -> ApiSettings {
         region: config.region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
         has_ldap: identity.ldap.is_some(),
         oidc: identity.oidc.into_iter().map(provider).collect(),
+        hsts: config.console.hsts.and_then(|value| value.parse().ok()),
     }
 }

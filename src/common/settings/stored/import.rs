@@ -13,6 +13,7 @@ api replication_max_workers=500 replication_max_lrg_workers=10 transition_worker
 api gzip_objects=off root_access=on sync_events=off object_max_versions=9223372036854775807
 audit_webhook batch_size=1
 batch replication_workers_wait=0ms keyrotation_workers_wait=0ms expiration_workers_wait=0ms
+browser hsts_seconds=0 hsts_include_subdomains=off hsts_preload=off
 drive max_timeout=30s
 heal bitrotscan=off max_sleep=250ms max_io=100
 ilm transition_workers=100 expiration_workers=100
@@ -20,7 +21,7 @@ logger_webhook batch_size=1
 scanner alert_excess_versions=100 alert_excess_folders=50000
 storage_class rrs=EC:1 optimize=availability
 ";
-/// Subsystems for MinIO's console and vendor support, which can be dropped safely.
+/// Subsystems for MinIO's console and vendor support, whose tuning can be dropped safely.
 const IGNORED_SUBSYSTEMS: [&str; 3] = ["browser", "callhome", "subnet"];
 
 /// One setting of an export.
@@ -39,7 +40,7 @@ impl ExportEntry<'_> {
         Section::parse(self.section).ok()?.key(&self.key).ok()
     }
 
-    /// Returns whether the entry is empty, a MinIO default, or in an ignored subsystem.
+    /// Returns whether the entry is empty, a MinIO default, or tuning of an ignored subsystem.
     fn is_ignorable(&self) -> bool {
         let subsystem = self.section.split(':').next().unwrap_or_default();
         let pair = format!("{}={}", self.key, self.value);
@@ -47,7 +48,8 @@ impl ExportEntry<'_> {
             let mut words = line.split(' ');
             words.next() == Some(subsystem) && words.any(|word| word == pair)
         });
-        is_default || self.value.is_empty() || IGNORED_SUBSYSTEMS.contains(&subsystem)
+        let is_tuning = self.declaration().is_none_or(Key::is_ignored);
+        is_default || self.value.is_empty() || is_tuning && IGNORED_SUBSYSTEMS.contains(&subsystem)
     }
 }
 
@@ -129,6 +131,16 @@ mod tests {
         assert!(with_audit.ends_with("audit_webhook:a endpoint=http://audit\n"));
         let native = "heal bitrotscan=off\n";
         assert_eq!(import_text(native), Ok(native.to_owned()));
+    }
+
+    #[test]
+    fn imports_hsts_from_minio() {
+        let customized = MINIO_EXPORT.replace("hsts_seconds=0", "hsts_seconds=60");
+        assert!(
+            import_text(&customized)
+                .unwrap()
+                .contains("browser hsts_seconds=60\n")
+        );
     }
 
     #[test]
