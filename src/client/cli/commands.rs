@@ -21,6 +21,7 @@ mod job;
 mod legalhold;
 mod ls;
 mod migrate;
+mod minio_features;
 mod mirror;
 mod objects;
 mod od;

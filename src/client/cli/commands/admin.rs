@@ -28,6 +28,7 @@ mod users;
 use clap::Subcommand;
 
 use crate::commands::idp;
+use crate::commands::minio_features::SiteReplicationCommand;
 use crate::commands::quota::LegacyBucketCommand;
 use crate::error::Error;
 use crate::session::Session;
@@ -110,6 +111,9 @@ pub(crate) enum AdminCommand {
     Rebalance(pools::RebalanceArgs),
     /// Export and import bucket settings or IAM data.
     Cluster(operations::ClusterArgs),
+    /// Show the site replication of a MinIO server. For Sarsen, see `standby`.
+    #[command(subcommand)]
+    Replicate(SiteReplicationCommand),
     /// Stream a live trace of requests.
     Trace(trace::TraceArgs),
     /// Monitor background scans.
@@ -154,6 +158,7 @@ impl AdminCommand {
             Self::Decommission(decommission) => decommission.run(session).await,
             Self::Rebalance(rebalance) => rebalance.run(session).await,
             Self::Cluster(cluster) => cluster.run(session).await,
+            Self::Replicate(command) => command.run(session).await,
             Self::Trace(trace) => trace.run(session).await,
             Self::Logs(logs) => logs.run(session).await,
             Self::Prometheus(subcommand) => subcommand.run(session).await,

@@ -13,6 +13,7 @@ use s3_client::{ApiRequest, S3Client};
 use serde_json::{Value, json};
 
 use self::flags::RuleFlags;
+use super::minio_features::TierCommand;
 use crate::error::Error;
 use crate::session::Session;
 
@@ -23,6 +24,9 @@ pub(crate) enum IlmCommand {
     /// Manage the rules that expire objects.
     #[command(subcommand)]
     Rule(RuleCommand),
+    /// Show the remote tiers of a MinIO server. Sarsen has none.
+    #[command(subcommand)]
+    Tier(TierCommand),
     #[command(flatten)]
     Legacy(RuleCommand),
 }
@@ -128,7 +132,10 @@ fn hide_legacy(command: clap::Command) -> clap::Command {
 
 impl IlmCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (Self::Rule(command) | Self::Legacy(command)) = self;
+        let command = match self {
+            Self::Rule(command) | Self::Legacy(command) => command,
+            Self::Tier(command) => return command.run(session).await,
+        };
         match command {
             RuleCommand::Add(add) => add.run(session).await,
             RuleCommand::Edit(edit) => edit.run(session).await,
