@@ -330,7 +330,7 @@ impl Pass {
             .await
     }
 
-    /// Reports the source's tiers, and the master keys that the target lacks.
+    /// Reports the source's tiers and ACLs, and the master keys that the target lacks.
     async fn report_missing_services(&self) {
         let context = &self.context;
         let reporter = &self.context.reporter;
@@ -348,6 +348,11 @@ impl Pass {
         let mut keys: BTreeSet<String> = self.settings.master_keys().collect();
         for bucket in &self.buckets {
             keys.extend(bucket.tally.lock().master_keys.clone());
+            if self.settings.source_has_acls(&bucket.name) {
+                let message = "has ACLs enabled, but ACLs are not copied. Grant public access \
+                               again on the target with `acl set` or a bucket policy";
+                report_bucket(context, FindingKind::Warning, &bucket.name, message);
+            }
         }
         for key in keys {
             if !key.is_empty()

@@ -190,6 +190,14 @@ impl Settings {
         ))
     }
 
+    /// Returns whether the object ownership of a bucket enables ACLs on the source.
+    pub(crate) fn source_has_acls(&self, bucket: &str) -> bool {
+        let setting = Setting::Bucket(bucket.to_owned(), BucketSetting::Ownership);
+        let document = self.source.value(&setting).unwrap_or_default();
+        s3_types::parse_ownership_controls(document.as_bytes())
+            .is_ok_and(s3_types::ObjectOwnership::enables_acls)
+    }
+
     /// Returns whether the source replicates a bucket, and so may pass deletions on.
     pub(crate) fn source_replicates(&self, bucket: &str) -> bool {
         self.source.0.contains_key(&Setting::Bucket(

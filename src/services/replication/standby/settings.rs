@@ -161,6 +161,15 @@ impl CopiedSettings {
                 return Ok(());
             }
         }
+        // An exception would mark the standby as incomplete, and block a switch.
+        if let (Scope::Bucket(bucket), Revision::Bucket(settings)) = (&scope, &revision)
+            && settings.has_acls()
+        {
+            tracing::warn!(
+                bucket,
+                "ACLs are not copied to the standby; set them again after a promotion"
+            );
+        }
         let interval = if exceptions.is_empty() {
             COMPARE_INTERVAL
         } else {
