@@ -203,9 +203,9 @@ def test_jobs_are_private_and_limited_by_the_policy_of_their_key(server):
     )
     key, secret = new_service_account(admin(server, name, SECRET), policy=limits)
     owner, limited = BulkApi(server, user=name, secret=SECRET), BulkApi(server, user=key, secret=secret)
-    stranger, request = BulkApi(server, user=other, secret=SECRET), job_request(bucket, "delete", mode="current")
-    stranger.start(request, code=403)
-    stranger.call("POST", "/preview", request, code=403)
+    other_api, request = BulkApi(server, user=other, secret=SECRET), job_request(bucket, "delete", mode="current")
+    other_api.start(request, code=403)
+    other_api.call("POST", "/preview", request, code=403)
 
     job = limited.run(transfer("copy", bucket, "", server.bucket(), ""), "stopped", written=2)
     limited.wait(limited.control("resume", job, "continueOnError=true&"), "incomplete", failed=1, written=2, scanned=3)
@@ -217,7 +217,7 @@ def test_jobs_are_private_and_limited_by_the_policy_of_their_key(server):
     assert len(owner.call("GET")["jobs"]) == 3 and SECRET not in json.dumps(job)
     limited.status(job, code=404)
     admin(server).user_remove(name)
-    for user, api in (other, stranger), (name, owner):
+    for user, api in (other, other_api), (name, owner):
         admin(server).user_add(user, SECRET)
         assert api.call("GET")["jobs"] == []
         api.control("cancel", job, code=404)

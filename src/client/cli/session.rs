@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf, absolute};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use s3_client::{Endpoint, S3Client, TlsVerification, TransportOptions};
+use s3_client::{ApiRequest, Endpoint, S3Client, TlsVerification, TransportOptions};
 
 use crate::chunk_stream::RemoteObject;
 use crate::config::{Alias, Config};
@@ -109,6 +109,16 @@ impl Session {
         if !warning.is_empty() {
             Output::print_warning(&self.program, warning);
         }
+    }
+
+    /// Sends a request, and prints the warning in its response, if any.
+    pub(crate) async fn send_and_warn(
+        &self,
+        client: &S3Client,
+        request: &ApiRequest,
+    ) -> Result<(), Error> {
+        self.warn(client.send(request).await?.header(s3_types::WARNING_HEADER));
+        Ok(())
     }
 
     /// Parses a remote path that must include a bucket, and returns it with its client.

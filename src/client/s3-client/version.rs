@@ -253,14 +253,7 @@ pub fn decode_metadata(name: &str, value: &HeaderValue) -> HeaderValue {
 
 /// Returns whether a header is object metadata, as opposed to a property of the response.
 pub fn is_metadata_header(name: &str) -> bool {
-    const STANDARD_HEADERS: [&str; 7] = [
-        "cache-control",
-        "content-disposition",
-        "content-encoding",
-        "content-language",
-        "content-type",
-        "expires",
-        s3_types::WEBSITE_REDIRECT_HEADER,
-    ];
-    STANDARD_HEADERS.contains(&name) || name.starts_with("x-amz-meta-")
+    s3_types::METADATA_HEADERS.contains(&name)
+        || name == s3_types::WEBSITE_REDIRECT_HEADER
+        || name.starts_with("x-amz-meta-")
 }

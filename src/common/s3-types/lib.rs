@@ -127,3 +127,13 @@ pub use xml::{
 
 /// The response header that describes a part of an accepted configuration that has no effect.
 pub const WARNING_HEADER: &str = "x-sarsen-warning";
+
+/// The standard HTTP headers that are stored with an object.
+pub const METADATA_HEADERS: [&str; 6] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+];

@@ -234,16 +234,6 @@ impl RequestHead<'_> {
     }
 }
 
-/// The stored headers that the query of a SigV4 URL, all of which is signed, can supply.
-const METADATA_PARAMETERS: [&str; 6] = [
-    "cache-control",
-    "content-disposition",
-    "content-encoding",
-    "content-language",
-    "content-type",
-    "expires",
-];
-
 /// Adds the signed headers and `x-amz-*` parameters in a presigned URL to the headers (S3 API
 /// Reference, "Authenticating requests: using query parameters"). A real header takes precedence.
 ///
@@ -261,8 +251,8 @@ fn merge_query_headers<'a>(headers: &'a HeaderMap, query: &Query) -> Cow<'a, Hea
     let is_v4 = query.has("X-Amz-Signature") && !query.has("AWSAccessKeyId");
     for (name, value) in query.pairs() {
         let lower = name.to_ascii_lowercase();
-        let is_header =
-            lower.starts_with("x-amz-") || is_v4 && METADATA_PARAMETERS.contains(&lower.as_str());
+        let is_header = lower.starts_with("x-amz-")
+            || is_v4 && crate::METADATA_HEADERS.contains(&lower.as_str());
         if !is_header || SIGNER_PARAMETERS.contains(&lower.as_str()) {
             continue;
         }

@@ -233,13 +233,7 @@ impl Configuration {
         }
         let request = ApiRequest::new(Method::PUT, bucket, "").query("notification", "");
         let request = request.body(document.finish()).with_content_md5();
-        session.warn(
-            client
-                .send(&request)
-                .await?
-                .header(s3_types::WARNING_HEADER),
-        );
-        Ok(())
+        session.send_and_warn(client, &request).await
     }
 
     /// Adds a rule. Returns `false` if it exists already.

@@ -272,13 +272,7 @@ async fn save_rules(
             .body(document::rules_to_xml(rules)?)
             .with_content_md5(),
     };
-    session.warn(
-        client
-            .send(&request)
-            .await?
-            .header(s3_types::WARNING_HEADER),
-    );
-    Ok(())
+    session.send_and_warn(client, &request).await
 }
 
 fn status(is_enabled: bool) -> &'static str {
