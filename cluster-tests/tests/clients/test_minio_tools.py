@@ -72,6 +72,30 @@ def test_absent_features_are_reported_as_empty(either):
     assert admin_get_encrypted(either, "idp-config/ldap/_", "")["info"] == []
 
 
+def test_client_reports_no_tiers_and_no_site_replication(either):
+    mc = client(either)
+    assert mc("ilm", "tier", "ls", ALIAS) == "No remote tiers are configured."
+    for command in "info", "status":
+        assert mc("admin", "replicate", command, ALIAS) == "Site replication is not enabled."
+
+
+@pytest.mark.parametrize("either", [pytest.param("minio", marks=NEEDS_MINIO)], indirect=True)
+def test_client_shows_the_tiers_and_sites_of_minio(server, either):
+    with Minio() as second:
+        mc = client(either)
+        keys = {"accessKey": USER, "secretKey": PASSWORD}
+        remote = {"Endpoint": server.endpoint, "Bucket": server.bucket(), **keys}
+        tier = {"Version": "v1", "Type": "minio", "Name": "COLD", "MinIO": remote}
+        sites = [{"name": f"site{site.port}", "endpoints": site.endpoint, **keys} for site in (either, second)]
+        for route, request in ("tier", tier), ("site-replication/add", sites):
+            payload = encrypt(json.dumps(request).encode(), PASSWORD)
+            status, _, text = either.signed_request("PUT", f"/minio/admin/v3/{route}", payload)
+            assert status in (200, 204), text
+        assert "COLD" in mc("ilm", "tier", "ls", ALIAS)
+        for command in "info", "status":
+            assert second.endpoint in mc("admin", "replicate", command, ALIAS)
+
+
 def test_help_of_settings_has_only_the_fields_that_mc_accepts(server):
     for subsystem in ("", "api"):
         for key in admin_request(server, "GET", "help-config-kv", query=f"key=&subSys={subsystem}")["keysHelp"]:

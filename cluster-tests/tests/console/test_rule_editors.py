@@ -53,3 +53,16 @@ def test_lifecycle_preview_forecasts_the_expiry_of_new_objects(server, console):
     expect(console.row("purge")).to_contain_text("Delete all versions after 1 day")
     expect(console.row("purge")).to_contain_text("of deleted objects after 3 days")
     assert bucket.version_keys() == ["a", "b"]
+
+
+def test_lifecycle_editor_rejects_a_size_limit_of_zero(server, console):
+    console.goto(f"/bucket/lifecycle?bucket={server.bucket()}")
+    console.click("Add rule")
+    limit = "Smaller than (bytes)"
+    for label, value in ("Name", "small"), ("Days", "1"), (limit, "0"):
+        console.fill(label, value)
+    console.click("Preview")
+    expect(console.field(limit)).to_be_focused()
+    console.fill(limit, "1")
+    console.click("Preview")
+    console.submit("Save rule")

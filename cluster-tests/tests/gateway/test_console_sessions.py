@@ -57,6 +57,24 @@ def test_tls_accepts_only_a_host_prefixed_cookie():
         server.stop()
 
 
+def test_hsts_follows_the_settings_and_is_sent_only_over_https():
+    with with_console(Server(drives=1, variables={"SARSEN_TRUSTED_PROXIES": "127.0.0.1"})) as server:
+
+        def fetch_hsts(scheme="https", path=""):
+            headers = {"X-Forwarded-Proto": scheme, "X-Forwarded-For": "192.0.2.1"}
+            return Gateway(server).get(path, headers=headers).headers.get("Strict-Transport-Security")
+
+        assert fetch_hsts() is None
+        for settings, expected in [
+            ({"hsts_seconds": "60", "referrer_policy": "origin"}, "max-age=60"),
+            ({"hsts_include_subdomains": "on"}, "max-age=60; includeSubDomains"),
+            ({"hsts_preload": "on"}, "max-age=60; includeSubDomains; preload"),
+            ({"hsts_seconds": "0"}, None),
+        ]:
+            admin(server).config_set("browser", settings)
+            assert (fetch_hsts(), fetch_hsts(path="api/session"), fetch_hsts("http")) == (expected, expected, None)
+
+
 def test_every_route_rejects_missing_forged_and_revoked_cookies(server, root):
     ((name, value),) = root.cookies.items()
     forged = value[:40] + value[40:60].swapcase() + value[60:]

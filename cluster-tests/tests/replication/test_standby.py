@@ -95,6 +95,19 @@ def test_bucket_that_only_the_standby_has_is_reported_until_it_is_discarded(pair
     assert_equal(bucket_names(standby), {"shared"})
 
 
+def test_migration_and_standby_warn_about_acls_and_still_complete(pair):
+    primary, standby, sites = pair
+    for bucket, ownership in ("with-acls", "ObjectWriter"), ("enforced", "BucketOwnerEnforced"):
+        sites("mb", f"a/{bucket}")
+        sites("ownership", "set", f"a/{bucket}", ownership)
+    (finding,) = Migration(primary, standby).migrate()[1]
+    assert finding.startswith("warning: bucket with-acls: has ACLs enabled")
+    sites.add_standby("--force", "a", "b")
+    sites.wait_complete("b")
+    warnings = [line for line in primary.log.read_text().splitlines() if "ACLs are not copied" in line]
+    assert warnings and all("with-acls" in line for line in warnings)
+
+
 def test_buckets_share_their_connections_to_the_standby(pair):
     primary, standby, sites = pair
     sites.add_standby("a", "b")

@@ -247,3 +247,16 @@ def test_advisor_reports_ignored_and_enabled_acls(server, s3):
     wait_until("the ignored ACL is reported", lambda: is_only_reported_by("acl-ignored"))
     set_ownership(s3, bucket)
     wait_until("the enabled ACLs are reported", lambda: is_only_reported_by("bucket-public-acl"))
+
+
+def test_anonymous_command_warns_while_acls_are_enabled(server, s3, bucket):
+    mc, path = client(server), f"{ALIAS}/{bucket}"
+    for command in "set private", "set none", "get":
+        code, output, stderr = mc.run("anonymous", *command.split(), path)
+        assert code == 0 and b"`private`" in output and "ACLs enabled" in stderr, command
+    # Calling `mc` asserts that it prints no warning. This user cannot read the ownership.
+    user = new_user(server, new_policy(server, statement("Allow", ["s3:GetBucketPolicy"], bucket)))[0]
+    mc("alias", "set", "limited", server.endpoint, user, SECRET)
+    mc("anonymous", "get", f"limited/{bucket}")
+    set_ownership(s3, bucket, "BucketOwnerEnforced")
+    mc("anonymous", "get", path)

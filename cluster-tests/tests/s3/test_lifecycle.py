@@ -142,6 +142,29 @@ def test_filters_that_only_minio_accepts_keep_their_conditions(server):
         assert "AbortDate" not in s3.create_multipart_upload(Bucket=bucket, Key="a")
 
 
+def test_zero_value_that_widens_a_rule_to_the_bucket_is_rejected_or_reported(server):
+    mc, bucket, path = client_and_bucket(server)
+    warning, zero = "`wide` deletes from the whole bucket", {"ObjectSizeLessThan": 0}
+    for conditions, action, is_warned in [
+        (zero, DAYS, True),
+        ({"And": zero}, DAYS, True),
+        ({"Tag": {"Key": ""}}, DAYS, True),
+        (zero | {"Prefix": "a"}, DAYS, False),
+        (zero, ABORT, False),
+    ]:
+        # The second rule has a less important warning.
+        payload = document(rule("wide", conditions, **action), rule("later", {"Tag": TAG}, **MARKERS))
+        headers = server.signed_request("PUT", f"/{bucket}", payload, query="lifecycle")[1]
+        assert_equal(warning in headers["x-sarsen-warning"], is_warned, payload)
+    wait_until("the warning is logged", lambda: warning in server.log.read_text())
+    for conditions, is_warned in (zero, True), ({"And": zero}, True), ({"And": zero | {"Prefix": "a"}}, False):
+        rules = json.dumps({"Rules": [rule("wide", conditions, **DAYS)]})
+        code, _, stderr = mc.run("ilm", "rule", "import", path, stdin=rules.encode())
+        assert_equal((code, warning in stderr), (0, is_warned), rules)
+    for command in "add", "edit":
+        mc.assert_fails("smaller than 0", "ilm", "rule", command, path, "--id=wide", "--size-lt=0", "--expire-days=1")
+
+
 def test_removing_all_versions_never_exposes_a_locked_one():
     with Server(1, variables=SHORT_DAY) as server:
         s3 = server.client()
