@@ -305,9 +305,15 @@ def test_heal_job_repairs_a_bucket():
         s3, bucket = server.client(), server.bucket()
         for number in range(20):
             s3.put_object(Bucket=bucket, Key=f"a b/{number:02}", Body=body(number, 300 * KIB))
-        for path in list((server.drives[2] / "shards").rglob("*")):
-            if path.is_file():
-                path.write_bytes(b"\0" * path.stat().st_size)
+
+        def written_shards():
+            paths = (server.drives[2] / "shards").rglob("*")
+            return [path for path in paths if path.is_file() and path.stat().st_size >= 150 * KIB]
+
+        # A write is acknowledged without waiting for a slow drive.
+        wait_until("the drive has every shard", lambda: len(written_shards()) == 20)
+        for path in written_shards():
+            path.write_bytes(b"\0" * path.stat().st_size)
 
         def heal(path, code=200, **query):
             options = json.dumps({"recursive": True, "scanMode": 2}).encode()

@@ -1,6 +1,7 @@
 """MinIO's flags and settings."""
 
 from harness import SECRET, Server, assert_error
+from harness.cli import ALIAS, client
 from harness.iam import admin, assert_admin_error, new_user
 
 
@@ -44,4 +45,6 @@ def test_cors_and_root_access_settings_apply_and_survive_a_restart():
         admin(server).config_set("api", {"cors_allow_origin": "*"})
         assert allowed_origin("https://c.test") == "*"
         other.config_set("storage_class", {"optimize": "availability"})
-        assert_admin_error("XMinioConfigError", other.config_set, "storage_class", {"optimize": "capacity"})
+        code, _, stderr = client(server).run("admin", "config", "set", ALIAS, "storage_class", "optimize=capacity")
+        assert code == 0 and "optimize" in stderr and "no effect" in stderr, stderr
+        assert_admin_error("XMinioConfigError", other.config_set, "storage_class", {"optimize": "speed"})
