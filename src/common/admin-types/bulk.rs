@@ -48,6 +48,9 @@ pub enum BulkAction {
         /// Whether objects that did not exist at that time stay.
         #[serde(default)]
         keep_new: bool,
+        /// Whether keys stay that had neither a version nor a delete marker at that time.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        keep_new_keys: bool,
     },
     /// Adds a copy of the last version of each deleted key.
     Undelete {

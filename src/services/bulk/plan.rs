@@ -136,8 +136,13 @@ impl Planner<'_> {
         let revert = target.map(Change::Revert);
         let base = history.base.as_ref();
         match self.action {
-            BulkAction::Restore { keep_new, .. } => {
-                revert.or((!keep_new).then_some(Change::Delete))
+            BulkAction::Restore {
+                keep_new,
+                keep_new_keys,
+                ..
+            } => {
+                let stays = *keep_new || *keep_new_keys && history.target.is_none();
+                revert.or((!stays).then_some(Change::Delete))
             }
             BulkAction::Undelete { since_ms } => {
                 base.filter(|base| {
@@ -224,6 +229,7 @@ mod tests {
         let restore = |keep_new| BulkAction::Restore {
             time_ms: 20,
             keep_new,
+            keep_new_keys: false,
         };
         check(
             &restore(false),
@@ -242,6 +248,16 @@ mod tests {
     }
 
     #[test]
+    fn undoing_a_job_keeps_the_keys_that_others_created() {
+        let undo = BulkAction::Restore {
+            time_ms: 20,
+            keep_new: false,
+            keep_new_keys: true,
+        };
+        check(&undo, &[("b30", "Unchanged"), ("a30 -15 a10", "Delete")]);
+    }
+
+    #[test]
     fn repeated_work_is_recognized_and_later_changes_are_kept() {
         let cases = [
             ("a61 b30 a10", "Verify a10"),
@@ -254,6 +270,7 @@ mod tests {
             &BulkAction::Restore {
                 time_ms: 20,
                 keep_new: false,
+                keep_new_keys: false,
             },
             &cases,
         );

@@ -100,6 +100,8 @@ pub fn undo_request(job: &BulkJob) -> Option<BulkRequest> {
             _ => BulkAction::Restore {
                 time_ms: job.started_ms,
                 keep_new: false,
+                // The job created no key, so the new keys belong to other writers.
+                keep_new_keys: true,
             },
         },
         cutoff_ms: Some(job.updated_ms),
@@ -136,7 +138,8 @@ mod tests {
                 &[""],
                 BulkAction::Restore {
                     time_ms: 101,
-                    keep_new: false
+                    keep_new: false,
+                    keep_new_keys: false,
                 }
             )
             .is_err()

@@ -125,6 +125,7 @@ impl UndoArgs {
             BulkAction::Restore {
                 time_ms: time.as_millis(),
                 keep_new: self.keep_new,
+                keep_new_keys: false,
             }
         } else if self.deleted {
             BulkAction::Undelete {
