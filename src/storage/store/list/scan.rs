@@ -88,7 +88,11 @@ impl SetScan {
                 Some(Status::Online | Status::ReadOnly | Status::Full)
             )
         };
-        let mut voters: Vec<usize> = (0..set.len()).filter(is_voting).collect();
+        // Listings spread over the drives, but the pages of one listing use the same caches.
+        let hash = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &scan.prefix);
+        let first = usize::from(hash.to_le_bytes()[0]) + set.number;
+        let rotated = (first..first + set.len()).map(|index| index % set.len());
+        let mut voters: Vec<usize> = rotated.filter(is_voting).collect();
         let needed = if is_rule_disabled(ProtocolRule::ListByQuorum) {
             1
         } else {

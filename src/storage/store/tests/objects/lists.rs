@@ -178,21 +178,25 @@ async fn listing_fails_without_read_quorum() {
 /// Pages from the empty replacement must not count as those of the original drive.
 #[tokio::test(start_paused = true)]
 async fn drive_replaced_during_listing_hides_no_key() {
-    let fixture = Fixture::new(1, 2);
-    let store = fixture.store(1);
-    fixture.drives[1].inject_fault(Fault::Offline);
-    put(&store, "k", b"on two drives").await;
-    fixture.drives[1].clear_fault(Fault::Offline);
-    let request = list_request("", None, 10);
-    fixture.drives[0].wipe();
-    fixture.drives[0].inject_fault(Fault::Stall);
-    let replace = async {
-        sleep(Duration::from_millis(1)).await;
-        fixture.drives[0].inject_fault(Fault::Rebuilding);
-        fixture.drives[0].clear_fault(Fault::Stall);
-    };
-    let (page, ()) = tokio::join!(store.list(&request), replace);
-    assert_eq!(page.unwrap().entries.len(), 1, "key is omitted");
+    for first in 0..3 {
+        let fixture = Fixture::new(1, 2);
+        let store = fixture.store(1);
+        let replaced = &fixture.drives[first];
+        let stale = &fixture.drives[(first + 1) % 3];
+        stale.inject_fault(Fault::Offline);
+        put(&store, "k", b"on two drives").await;
+        stale.clear_fault(Fault::Offline);
+        let request = list_request("", None, 10);
+        replaced.wipe();
+        replaced.inject_fault(Fault::Stall);
+        let replace = async {
+            sleep(Duration::from_millis(1)).await;
+            replaced.inject_fault(Fault::Rebuilding);
+            replaced.clear_fault(Fault::Stall);
+        };
+        let (page, ()) = tokio::join!(store.list(&request), replace);
+        assert_eq!(page.unwrap().entries.len(), 1, "key is omitted");
+    }
 }
 
 #[test]
@@ -237,4 +241,22 @@ async fn replaced_drive_does_not_count_twice() {
         let ((), page) = tokio::join!(stall_in_turn, store.list(&request));
         assert_eq!(page.unwrap().entries[0].name(), "missed");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn listings_spread_over_drives_by_prefix() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
+    let scans = || fixture.drives.iter().map(drive::MemoryDrive::scan_count);
+    for page in 0..8 {
+        let mut request = list_request("", None, 1);
+        request.after = Some(page.to_string());
+        store.list(&request).await.unwrap();
+    }
+    assert_eq!(scans().filter(|count| *count > 0).count(), 2);
+    for folder in 0..200 {
+        let request = list_request(&format!("{folder}/"), None, 1);
+        store.list(&request).await.unwrap();
+    }
+    assert!(scans().all(|count| (70..140).contains(&count)));
 }
