@@ -16,6 +16,7 @@ use types::{BucketId, ObjectKey, RecordHeader, Slot};
 
 use crate::error::Error;
 use crate::list::scan::SetScan;
+use crate::pools::PoolMap;
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
 
@@ -187,6 +188,8 @@ pub(crate) struct KeyLocator {
     pub(crate) slot_of: Arc<dyn Fn(&ObjectKey) -> Slot + Send + Sync>,
     /// Returns the source and target sets of a relocating key. `None` if no slot is relocating.
     pub(crate) relocation_sets: Option<Arc<RelocationSetsFn>>,
+    /// Determines each set's share of a page.
+    pub(crate) pools: PoolMap,
 }
 
 pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>; 2]> + Send + Sync;
@@ -194,12 +197,15 @@ pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>
 impl<V: ListView> SetListing<V> {
     async fn start(
         set: &Arc<ErasureSet>,
+        divisor: usize,
         locator: KeyLocator,
         request: &ListRequest,
         list_start: ListStart,
     ) -> Result<Self, Error> {
+        let scan = build_scan(request, list_start, V::SELECTOR);
+        let is_grouped = |key: &str| common_prefix(request, key).is_some();
         let mut listing = Self {
-            scan: SetScan::start(set, build_scan(request, list_start, V::SELECTOR)).await?,
+            scan: SetScan::start_share(set, scan, divisor, is_grouped).await?,
             locator,
             peeked: None,
         };
@@ -310,9 +316,13 @@ impl<'a, V: ListView> MergedListing<'a, V> {
         request: &'a ListRequest,
         list_start: ListStart,
     ) -> Result<Self, Error> {
-        let listings = sets
-            .iter()
-            .map(|set| SetListing::start(set, locator.clone(), request, list_start));
+        let mut listings = Vec::new();
+        for (set, divisor) in sets.iter().zip(locator.pools.share_divisors(sets)) {
+            let locator = locator.clone();
+            listings.push(SetListing::start(
+                set, divisor, locator, request, list_start,
+            ));
+        }
         let listings = join_all(listings).await.into_iter();
         Ok(Self {
             request,
