@@ -367,6 +367,7 @@ impl LocalDrive {
             queue_depth: self.shared.queue.depth() as u64,
             entries: in_runs + in_tables as u64,
             runs: tree.runs.len() as u64,
+            blocks_visited: tree.runs.iter().map(|run| run.blocks_visited()).sum(),
             log_bytes: segments.iter().map(|segment| segment.len).sum(),
             log_bytes_live: segments
                 .iter()

@@ -31,6 +31,8 @@ pub struct Stats {
     pub entries: u64,
     /// Sorted runs.
     pub runs: u64,
+    /// Blocks of those runs that lookups and scans have visited, whether cached or not.
+    pub blocks_visited: u64,
     /// Bytes of the log's segments in use.
     pub log_bytes: u64,
     /// Bytes of the log that the index refers to.

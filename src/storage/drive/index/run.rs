@@ -6,7 +6,7 @@ use std::ops::{Bound, ControlFlow};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -257,6 +257,7 @@ pub(crate) struct Run {
     cache: Arc<BlockCache>,
     /// Whether a damaged block has been found since the run was opened.
     damaged: AtomicBool,
+    blocks_visited: AtomicU64,
 }
 
 /// How index blocks are read and cached.
@@ -330,12 +331,18 @@ impl Run {
             filter,
             cache,
             damaged: AtomicBool::new(false),
+            blocks_visited: AtomicU64::new(0),
         })
     }
 
     /// Returns whether a block was found to have no intact copy.
     pub(crate) fn is_damaged(&self) -> bool {
         self.damaged.load(Ordering::Relaxed)
+    }
+
+    /// Returns how many blocks cursors have loaded, from the disk or from the cache.
+    pub(crate) fn blocks_visited(&self) -> u64 {
+        self.blocks_visited.load(Ordering::Relaxed)
     }
 
     /// Returns whether the run has a second file.
@@ -658,6 +665,7 @@ impl RunIter {
 
     fn load(&mut self, block: usize) -> Result<(), Error> {
         self.block = None;
+        self.run.blocks_visited.fetch_add(1, Ordering::Relaxed);
         match self.mode {
             ReadMode::Point | ReadMode::NonBlocking => {
                 self.bytes = BlockBytes::Shared(self.run.cached_block(block, self.mode)?);
