@@ -9,6 +9,8 @@ mod checkpoint;
 mod committer;
 mod compactor;
 #[cfg(test)]
+mod cost_tests;
+#[cfg(test)]
 mod crash_tests;
 #[cfg(test)]
 mod disk_full_tests;

@@ -422,8 +422,8 @@ impl EngineState {
             .max(&scan.prefix)
             .max(&keys::RECORDS_START);
         let mut iter = match above {
-            Some(marks) => self.tree_above(marks).iter_from(start)?,
-            None => self.tree().iter_from(start)?,
+            Some(marks) => self.tree_above(marks).iter_records(start, &scan.prefix)?,
+            None => self.tree().iter_records(start, &scan.prefix)?,
         };
         let mut builder = PageBuilder::new(scan);
         let mut deletions = 0;

@@ -482,6 +482,22 @@ impl Run {
         self.filter.may_contain(key_hash)
     }
 
+    /// Returns `false` if all of the run's records sort after the keys that start with `prefix`.
+    ///
+    /// The run's first key does not show this, because every flush writes metadata, which sorts
+    /// before the records. The records start a block of their own.
+    pub(crate) fn may_have_records_up_to(&self, prefix: &[u8]) -> bool {
+        let index = &self.index;
+        // A shortened first separator is no proof that metadata and records are in separate blocks.
+        if index.blocks() == 0 || metadata_space(index.start(0)).is_none() {
+            return true;
+        }
+        let last_metadata = index.find_block(&1_u64.to_be_bytes());
+        let mut starts = (last_metadata..index.blocks()).map(|block| index.start(block));
+        let first = starts.find(|start| metadata_space(start).is_none());
+        first.is_none_or(|first| first < prefix || first.starts_with(prefix))
+    }
+
     /// Returns a cursor at the first entry at or after `key`.
     pub(crate) fn iter_from(
         self: &Arc<Self>,
