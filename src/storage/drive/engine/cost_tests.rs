@@ -1,7 +1,11 @@
 //! Counts the index blocks that scans visit.
 
+use std::sync::Arc;
+
+use types::VersionId;
+
 use super::LocalDrive;
-use super::tests::{commit, formatted_dir, open_drive, runtime, test_key};
+use super::tests::{commit, formatted_dir, mark_committed, open_drive, runtime, test_key};
 use crate::api::{Commit, Drive, Scan, VersionSelector};
 use crate::record_key::{KeySpace, RecordKey};
 
@@ -62,4 +66,23 @@ fn scan_skips_runs_outside_its_prefix() {
         assert!(scan_cost(&drive, &format!("{day}/"), &[day]) <= 2);
     }
     scan_cost(&drive, "", &[1, 2, 3, 4, 5]);
+}
+
+fn version(key: &str, sequence: u64) -> Commit {
+    let mut next = commit(key, sequence, 0);
+    let header = &mut Arc::make_mut(&mut next.record).header;
+    header.version = VersionId::Versioned(header.seq);
+    next
+}
+
+#[test]
+fn scan_seeks_past_noncurrent_versions() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
+    let history = (1..=3_000).map(|sequence| version("k", sequence));
+    // This is the first key that can follow the history.
+    write_run(&drive, history.chain([version("k\u{1}", 3_001)]));
+    mark_committed(&drive, 2_980);
+    let expected: Vec<_> = (2_980..=3_000).rev().chain([3_001]).collect();
+    assert!(scan_cost(&drive, "k", &expected) <= 3 * drive.stats().runs);
 }
