@@ -7,9 +7,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
-use types::{SequenceNumber, Slot, VersionId};
+use types::{SequenceNumber, Slot};
 
 use super::checkpoint::Checkpointer;
+use super::committed_versions::CommittedVersions;
 use super::committer::BATCH_HEADROOM;
 use super::entry::{self, Entry};
 use super::garbage::{GarbageTracker, is_nearly_dead, is_sparse};
@@ -536,7 +537,7 @@ pub(super) fn replace_runs(
 struct SupersededFinder<'s> {
     shared: &'s EngineState,
     record_key: Vec<u8>,
-    committed: Vec<(VersionId, SequenceNumber)>,
+    committed: CommittedVersions,
     found: Vec<RecordKey>,
 }
 
@@ -545,7 +546,7 @@ impl<'s> SupersededFinder<'s> {
         Self {
             shared,
             record_key: Vec::new(),
-            committed: Vec::new(),
+            committed: CommittedVersions::default(),
             found: Vec::new(),
         }
     }
@@ -560,13 +561,10 @@ impl<'s> SupersededFinder<'s> {
         if record_key != self.record_key.as_slice() {
             self.record_key.clear();
             self.record_key.extend_from_slice(record_key);
-            self.committed.clear();
+            self.committed = CommittedVersions::default();
         }
         let header = record.header;
-        let supersedes = |(version, seq): &(VersionId, SequenceNumber)| {
-            *version == header.version && *seq > header.seq
-        };
-        if self.committed.iter().any(supersedes) {
+        if self.committed.supersedes(&header) {
             let known = self
                 .found
                 .last()
@@ -575,7 +573,7 @@ impl<'s> SupersededFinder<'s> {
                 self.found.extend(RecordKey::from_bytes(record_key));
             }
         } else if self.is_committed(record.slot, header.seq) {
-            self.committed.push((header.version, header.seq));
+            self.committed.insert(&header);
         }
         Ok(FilterDecision::Keep)
     }

@@ -6,6 +6,7 @@
 mod batch;
 mod bytes;
 mod checkpoint;
+mod committed_versions;
 mod committer;
 mod compactor;
 #[cfg(test)]
