@@ -17,6 +17,7 @@ mod foreign;
 mod format_level;
 mod heal_scan;
 mod heal_yield;
+mod index_cost;
 mod lease_change;
 mod lease_moves;
 mod linear;
