@@ -319,6 +319,7 @@ impl LocalNode {
                 timeouts: stats.timeouts,
                 errors: stats.corrupt_reads + stats.timeouts + handle.reattachments(),
                 batches: stats.batches,
+                committer_reads: stats.committer_reads,
                 repairs: stats.repairs,
                 reattachments: handle.reattachments(),
             }

@@ -18,6 +18,8 @@ use super::index_value::VALUE_LEN;
 use super::log::LogWriter;
 use super::log_record::FreedSpace;
 use super::manifest::SegmentState;
+use super::options::Limits;
+use super::prefetch::Prefetcher;
 use super::queue::{Force, Job, ReplySender};
 use super::segment::WritePurpose;
 use super::shared::{EngineState, FlushTask};
@@ -109,6 +111,8 @@ pub(super) struct PendingBatch {
     pub(super) file_removals: usize,
     /// Keys whose drop entries did not fit, and that a later batch must prune.
     pub(super) deferred_prunes: Vec<RecordKey>,
+    /// Number of keys that were not pruned because their records may not be in memory.
+    pub(super) prune_misses: usize,
     waiters: Vec<(Waiter, Result<(), Error>)>,
     freeze_waiters: Vec<ReplySender<()>>,
 }
@@ -129,6 +133,7 @@ impl PendingBatch {
         self.commits = 0;
         self.drop_bytes = 0;
         self.file_removals = 0;
+        self.prune_misses = 0;
         self.prune_candidates.clear();
         self.published.clear();
         self.obsolete_files.clear();
@@ -171,6 +176,7 @@ pub(super) struct Committer {
     pub(super) watermarks: Watermarks,
     /// Records that may supersede others once they are marked committed.
     pub(super) prune_queue: PruneQueue,
+    pub(super) prefetcher: Prefetcher,
     bytes_since_freeze: u64,
     /// The segment that was active at the last freeze.
     segment_at_freeze: u64,
@@ -228,7 +234,9 @@ pub(super) struct CommitterInit {
 }
 
 impl Committer {
-    pub(super) fn new(shared: Arc<EngineState>, init: CommitterInit) -> Self {
+    pub(super) fn new(shared: Arc<EngineState>, init: CommitterInit, limits: &Limits) -> Self {
+        // Non-blocking reads need an open file. Without it, they count as cache misses.
+        let _ = shared.segments.file(&init.log.active().segment);
         let tree = shared.tree();
         Self {
             shared,
@@ -240,6 +248,7 @@ impl Committer {
             max_seq: init.max_seq,
             watermarks: init.watermarks,
             prune_queue: init.prune_queue,
+            prefetcher: Prefetcher::new(limits),
             bytes_since_freeze: init.replay_bytes,
         }
     }
@@ -264,7 +273,7 @@ impl Committer {
                     waiter.reply(Err(error.clone()), 0);
                 }
                 self.reject_remaining(&mut jobs, &error);
-                return;
+                break;
             }
             if should_yield {
                 // A batch costs about a third of the CPU time of a small PUT. When CPU is scarce,
@@ -273,6 +282,7 @@ impl Committer {
                 std::thread::yield_now();
             }
         }
+        self.prefetcher.join();
     }
 
     /// Stops all writes, because the failed batch may be partly on disk. Readers have not seen that
@@ -319,8 +329,10 @@ impl Committer {
         }
         let shared = Arc::clone(&self.shared);
         let batch_guard = shared.batch_lock.lock();
-        for job in jobs.drain(..).filter(Job::should_run) {
-            self.prepare(job, space);
+        for job in jobs.drain(..) {
+            if let Some(job) = self.park_if_uncached(job).filter(Job::should_run) {
+                self.prepare(job, space);
+            }
         }
         if !self.pending.is_empty() || forced && space != LogSpace::None {
             self.write()?;
@@ -332,6 +344,7 @@ impl Committer {
             let deferred = std::mem::take(&mut self.pending.deferred_prunes);
             self.shared.queue.push(Job::Prune(deferred));
         }
+        self.start_prune_prefetch();
         self.acknowledge();
         self.freeze_if_due(space);
         Ok(())
@@ -423,7 +436,17 @@ impl Committer {
             }
             Job::Prune(record_keys) => record_keys
                 .iter()
-                .for_each(|key| self.prune_superseded(key)),
+                .for_each(|key| self.prune_or_defer(key, 0)),
+            Job::PruneLoaded(loaded, reply_tx) => {
+                for (record_key, loads) in loaded {
+                    if space < LogSpace::Low {
+                        self.pending.deferred_prunes.push(record_key);
+                    } else {
+                        self.prune_or_defer(&record_key, loads);
+                    }
+                }
+                self.add_waiter(reply_tx, Ok(()));
+            }
             Job::Sync(_, reply_tx) => self.add_waiter(reply_tx, Ok(())),
             Job::Freeze(reply_tx) => self.pending.freeze_waiters.push(reply_tx),
         }

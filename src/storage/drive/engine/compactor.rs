@@ -39,6 +39,10 @@ const LOW_SPACE_SEGMENTS: u64 = 4;
 const MAX_MOVE_BYTES: u64 = 1 << 20;
 /// Maximum number of segments whose live records one index scan locates, to bound memory.
 const SEGMENTS_PER_SCAN: usize = 64;
+/// Bytes of an index scan that cost as much as one lookup: more on a hard disk, less on an SSD.
+const SCAN_BYTES_PER_LOOKUP: u64 = 128 << 10;
+/// Bytes of records whose keys are sorted and looked up together.
+const SORTED_LOOKUP_BYTES: usize = 2 << 20;
 /// Number of reviews that follow the last change, after which an idle drive has none.
 const REVIEWS_AFTER_CHANGE: u32 = 3;
 /// A drive is quiet if it wrote fewer bytes than this to its log between two reviews.
@@ -586,13 +590,22 @@ impl<'s> SupersededFinder<'s> {
 /// Scans the index for the sorted offsets of the live records in each of the sealed segments `ids`.
 /// Such a segment can lose records meanwhile, but not gain any.
 ///
-/// This replaces one lookup per record, live or not. Returns `None` if the index is larger than
-/// the segments, or cannot be read.
+/// This replaces one lookup per record, live or not. Returns `None` if those lookups are cheaper,
+/// or the index cannot be read.
 fn locate_live_records(shared: &EngineState, ids: &[u64]) -> Option<HashMap<u64, Vec<u32>>> {
     let tree = shared.tree();
     let index_bytes: u64 = tree.runs.iter().map(|run| run.meta().bytes).sum();
     let segments = ids.iter().filter_map(|id| shared.segments.get(*id));
-    if index_bytes > segments.map(|segment| segment.used_bytes()).sum() {
+    let used_bytes: u64 = segments.map(|segment| segment.used_bytes()).sum();
+    let entries: u64 = tree.runs.iter().map(|run| run.meta().entries).sum();
+    let log_bytes: u64 = shared
+        .segments
+        .all()
+        .iter()
+        .map(|segment| segment.used_bytes())
+        .sum();
+    let mean_record_len = (log_bytes / entries.max(1)).clamp(1, SCAN_BYTES_PER_LOOKUP);
+    if index_bytes > used_bytes / mean_record_len * SCAN_BYTES_PER_LOOKUP {
         return None;
     }
     let mut live: HashMap<u64, Vec<u32>> = ids.iter().map(|id| (*id, Vec::new())).collect();
@@ -647,7 +660,6 @@ fn evacuate_by_index(shared: &EngineState, id: u64) -> Result<(), Error> {
     let mut moves = Vec::new();
     let mut damaged = Ok(());
     let mut bytes = 0;
-    let max_bytes = move_bytes(shared);
     while let Some((key, value)) = iter.next()? {
         let Some(value) =
             index_value::decode_value(key, value).filter(|value| value.location.segment == id)
@@ -676,7 +688,7 @@ fn evacuate_by_index(shared: &EngineState, id: u64) -> Result<(), Error> {
             location,
             bytes: record,
         });
-        if bytes >= max_bytes {
+        if bytes >= SORTED_LOOKUP_BYTES {
             move_records(shared, std::mem::take(&mut moves))?;
             bytes = 0;
         }
@@ -702,7 +714,6 @@ fn evacuate_sequentially(shared: &EngineState, id: u64, live: Option<&[u32]>) ->
     let mut moves = Vec::new();
     let mut bytes = 0;
     let mut found = 0;
-    let max_bytes = move_bytes(shared);
     while pos < end {
         let batch = reader.load(pos).map_err(|error| from_io_read(&error))?;
         let batch = batch.ok_or(Error::Corrupt("a log batch is damaged"))?;
@@ -725,17 +736,15 @@ fn evacuate_sequentially(shared: &EngineState, id: u64, live: Option<&[u32]>) ->
             let key = record
                 .decrypt_unverified(&shared.log_keys.records)
                 .index_key();
-            if live.is_some() || is_current(shared, &key, location)? {
-                let len = usize::try_from(location.bytes()).unwrap_or(usize::MAX);
-                bytes += len;
-                found += 1;
-                moves.push(MovedRecord {
-                    key,
-                    location,
-                    bytes: entry_bytes.get(..len).unwrap_or_default().to_vec(),
-                });
-            }
-            if bytes >= max_bytes {
+            let len = usize::try_from(location.bytes()).unwrap_or(usize::MAX);
+            bytes += len;
+            found += 1;
+            moves.push(MovedRecord {
+                key,
+                location,
+                bytes: entry_bytes.get(..len).unwrap_or_default().to_vec(),
+            });
+            if bytes >= SORTED_LOOKUP_BYTES {
                 move_records(shared, std::mem::take(&mut moves))?;
                 bytes = 0;
             }
@@ -755,7 +764,25 @@ fn is_current(shared: &EngineState, key: &[u8], location: LogLocation) -> Result
     Ok(value.is_some_and(|value| index_value::decode_location(&value) == Some(location)))
 }
 
-fn move_records(shared: &EngineState, moves: Vec<MovedRecord>) -> Result<(), Error> {
+/// Moves those of `records` that are live. The lookups are in key order, and load the index blocks
+/// that the committer needs to repeat them.
+fn move_records(shared: &EngineState, mut records: Vec<MovedRecord>) -> Result<(), Error> {
+    records.sort_unstable_by(|left, right| left.key.cmp(&right.key));
+    let max_bytes = move_bytes(shared);
+    let mut moves = Vec::new();
+    let mut bytes = 0;
+    for record in records {
+        if is_current(shared, &record.key, record.location)? {
+            bytes += record.bytes.len();
+            moves.push(record);
+        }
+        if bytes >= max_bytes {
+            run_job(shared, |reply_tx| {
+                Job::Move(std::mem::take(&mut moves), reply_tx)
+            })?;
+            bytes = 0;
+        }
+    }
     if moves.is_empty() {
         return Ok(());
     }

@@ -41,6 +41,8 @@ use crate::usage::DriveUsage;
 
 /// How often a waiting request checks whether the drive is hung.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long closing waits for the prune backlog.
+const CLOSE_PRUNE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A [`Drive`] stored in a local directory, normally a mount point.
 ///
@@ -96,7 +98,7 @@ impl LocalDrive {
         // others and releases the directory.
         if let Some(init) = opened.committer_init {
             let crashed = init.replay_bytes > 0;
-            let committer = Committer::new(Arc::clone(&drive.shared), init);
+            let committer = Committer::new(Arc::clone(&drive.shared), init, &drive.limits);
             let for_flusher = Arc::clone(&drive.checkpointer);
             let for_compactor = Arc::clone(&drive.checkpointer);
             drive.start_thread("commit", move || committer.run())?;
@@ -178,9 +180,14 @@ impl LocalDrive {
         if self.shared.health.check_write().is_ok() {
             let (reply_tx, written) = oneshot::channel();
             self.shared.queue.push(Job::Sync(Force::No, reply_tx));
-            let frozen = self.freeze();
             // If the committer has stopped, there is nothing to flush.
-            let _ = (written.blocking_recv(), frozen.blocking_recv());
+            let _ = written.blocking_recv();
+            let is_pruned = |_: &TaskState| !self.shared.prune_backlog.lock().is_loading;
+            self.shared.tasks.wait(Some(CLOSE_PRUNE_TIMEOUT), is_pruned);
+            // Without a flush, the next startup finds the remaining keys in the log.
+            if !self.shared.prune_backlog.lock().is_loading {
+                let _ = self.freeze().blocking_recv();
+            }
         }
         self.stop();
         if self.shared.health.check_write().is_ok() {
@@ -373,6 +380,7 @@ impl LocalDrive {
                 .iter()
                 .map(|segment| segment.live.load(Ordering::Relaxed))
                 .sum(),
+            committer_reads: Counters::read(&counters.committer_reads),
             corrupt_reads: Counters::read(&counters.corrupt_reads),
             repairs: self.shared.root.repairs() + self.shared.segments.repairs(),
             timeouts: Counters::read(&counters.timeouts),

@@ -37,6 +37,9 @@ mod options;
 mod orphans;
 mod parity;
 mod pins;
+mod prefetch;
+#[cfg(test)]
+mod prefetch_tests;
 mod prepare;
 mod queue;
 mod queue_entries;

@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use types::{DataId, DataLocation, RecordKind, SequenceNumber, VersionId};
+use types::{DataId, DataLocation, RecordKind, SequenceNumber, Slot, VersionId};
 
 use super::committer::{Change, Committer, LogSpace, MAX_DROP_BYTES, MAX_FILE_REMOVALS};
 use super::entry::{self, RebuildState};
 use super::index_value::{self, IndexValue, LogLocation, RECORD_HEADER_LEN};
 use super::keys;
 use super::log_record::{self, FreedSpace, RecordExtent};
+use super::prefetch::visit_parts;
 use super::queue::MovedRecord;
-use super::shared::ReadExtent;
+use super::stats::Counters;
 use super::tree::{encode_descending, is_record_of};
 use crate::api::{Commit, Discard, Error, Fence, MetaWrite, NO_SHARD, Record, WatermarkUpdate};
-use crate::index::ReadMode;
 use crate::record_key::{KeySpace, RecordKey};
 
 /// Upper bound on the size of a drop entry, excluding its record key.
@@ -52,7 +52,7 @@ impl Committer {
         slots.dedup();
         for slot in slots {
             for record_key in self.prune_queue.take_committed(slot, &self.watermarks) {
-                self.prune_superseded(&record_key);
+                self.prune_or_defer(&record_key, 0);
             }
         }
     }
@@ -96,10 +96,7 @@ impl Committer {
         self.shared.root.raise_level(record.format_level())?;
         let seq = record.header.seq;
         let hash = self.shared.run_keys.filter_hash(record_key.as_bytes());
-        let is_newest = self
-            .max_seq
-            .get(fence.slot.index())
-            .is_some_and(|max_seq| seq > *max_seq);
+        let is_newest = self.is_newest(fence.slot, seq);
         let mut replaces = None;
         if !is_newest {
             replaces = self.check_duplicate(&record_key, &record)?;
@@ -146,6 +143,13 @@ impl Committer {
                 .push((fence.slot, seq, record_key));
         }
         Ok(())
+    }
+
+    /// Returns whether `seq` is higher than all that the slot has received.
+    pub(super) fn is_newest(&self, slot: Slot, seq: SequenceNumber) -> bool {
+        self.max_seq
+            .get(slot.index())
+            .is_some_and(|max_seq| seq > *max_seq)
     }
 
     fn location(&self, written: RecordExtent) -> LogLocation {
@@ -196,9 +200,7 @@ impl Committer {
             }
             Some(_) => {}
             None => {
-                let bytes = self
-                    .shared
-                    .read_log(indexed.value.location, ReadExtent::RecordOnly);
+                let bytes = self.read_log(indexed.value.location);
                 if let Ok(bytes) = &bytes
                     && let Ok(existing) = bytes.decrypt(&self.shared.log_keys, &indexed.value)
                     && !existing.metadata().is_empty()
@@ -248,20 +250,28 @@ impl Committer {
             .lock()
             .contains(&(data, generation))
             || self.pending.obsolete_files.contains(&(data, generation));
-        !is_obsolete && self.shared.shards.len(data, generation).is_ok()
+        let was_open = self.shared.shards.is_open(data, generation);
+        let exists = !is_obsolete && self.shared.shards.len(data, generation).is_ok();
+        Counters::add(
+            &self.shared.counters.committer_reads,
+            u64::from(exists && !was_open),
+        );
+        exists
     }
 
     fn publish_file(&mut self, data: DataId) -> Result<(), Error> {
         let shards = Arc::clone(&self.shared.shards);
         let current = self.generation(data)?;
-        let generation = match current {
-            None if shards.len(data, 0) == Err(Error::Missing) => 0,
-            // Never overwrite an existing file, even an orphan.
-            _ => {
-                let last = shards.generations(data)?.last().copied().max(current);
-                last.map_or(0, |last| last + 1)
-            }
-        };
+        // Readers take the highest generation, including those that await removal.
+        let obsolete = self.shared.obsolete_generations(&[data]);
+        let obsolete = obsolete.iter().chain(&self.pending.obsolete_files);
+        let last = obsolete
+            .filter(|file| file.0 == data)
+            .map(|file| file.1)
+            .max()
+            .max(current);
+        // Never overwrite an existing file, even an orphan.
+        let generation = shards.find_free_generation(data, last.map_or(0, |last| last + 1))?;
         let published = shards.publish(data, generation)?;
         self.pending.published.push(published);
         if generation > 0 {
@@ -284,9 +294,7 @@ impl Committer {
         let value = match self.pending_change(&key) {
             Some(Change::Raw(value)) => Some(value.clone()),
             Some(_) => None,
-            None => self
-                .tree
-                .get(&self.shared.run_keys, &key, ReadMode::Point)?,
+            None => self.read_index(|mode| self.tree.get(&self.shared.run_keys, &key, mode))?,
         };
         value
             .map(|value| keys::parse_file(&value).ok_or(malformed))
@@ -306,20 +314,19 @@ impl Committer {
     pub(super) fn load_records(&self, record_key: &RecordKey) -> Result<Vec<IndexedRecord>, Error> {
         let bytes = record_key.as_bytes();
         let mut records = Vec::new();
-        self.tree.visit_records(
-            bytes,
-            None,
-            self.shared.run_keys.filter_hash(bytes),
-            ReadMode::Point,
-            |key, value| {
-                records.push(IndexedRecord {
-                    key: key.to_vec(),
-                    value,
-                    record: None,
-                });
-                true
-            },
-        )?;
+        let hash = self.shared.run_keys.filter_hash(bytes);
+        self.read_index(|mode| {
+            records.clear();
+            self.tree
+                .visit_records(bytes, None, hash, mode, |key, value| {
+                    records.push(IndexedRecord {
+                        key: key.to_vec(),
+                        value,
+                        record: None,
+                    });
+                    true
+                })
+        })?;
         let updates = self.pending.updates.iter();
         let changes = updates.map(|update| (self.pending.key(update), &update.change));
         let mut last = BTreeMap::new();
@@ -488,12 +495,13 @@ impl Committer {
             let value = index_value::decode_value(key, value);
             files.extend(value.map(|value| value.header.data_id));
         };
-        let mut iter = self.tree.iter_from(&prefix)?;
-        while let Some((key, value)) = iter.next_with_prefix(&prefix)? {
-            if self.pending_change(key).is_none() {
-                add_file(key, value);
-            }
-        }
+        self.read_index(|mode| {
+            visit_parts(&self.tree, &prefix, mode, |key, value| {
+                if self.pending_change(key).is_none() {
+                    add_file(key, value);
+                }
+            })
+        })?;
         for update in &self.pending.updates {
             let key = self.pending.key(update);
             if let Some(Change::Put(value, _)) = self
@@ -532,10 +540,7 @@ impl Committer {
                 (DataLocation::File, None) => files.push(indexed.value.header.data_id),
                 (_, Some(record)) => files.extend(record.files.iter().copied()),
                 (DataLocation::Parts, None) => {
-                    let bytes = self
-                        .shared
-                        .read_log(indexed.value.location, ReadExtent::RecordOnly)
-                        .ok()?;
+                    let bytes = self.read_log(indexed.value.location).ok()?;
                     files.extend(
                         bytes
                             .decrypt(&self.shared.log_keys, &indexed.value)
@@ -566,9 +571,9 @@ impl Committer {
             let current = match update.map(|update| &update.change) {
                 Some(Change::Put(value, ..)) => Some(value.to_vec()),
                 Some(_) => None,
-                None => self
-                    .tree
-                    .get(&self.shared.run_keys, &moved.key, ReadMode::Point)?,
+                None => {
+                    self.read_index(|mode| self.tree.get(&self.shared.run_keys, &moved.key, mode))?
+                }
             };
             let Some(current) =
                 current.filter(|value| index_value::decode_location(value) == Some(moved.location))

@@ -60,6 +60,8 @@ pub(super) struct EngineState {
     pub(super) unsynced_watermarks: Mutex<WatermarkUpdate>,
     /// The committer's job queue.
     pub(super) queue: Queue,
+    /// Keys to prune whose records are not in memory.
+    pub(super) prune_backlog: Mutex<super::prefetch::PruneBacklog>,
     /// The drive's health.
     pub(super) health: Health,
     /// Pending work for the background threads.

@@ -37,6 +37,8 @@ pub struct Stats {
     pub log_bytes: u64,
     /// Bytes of the log that the index refers to.
     pub log_bytes_live: u64,
+    /// Lookups for which the committer had to wait for the disk.
+    pub committer_reads: u64,
     /// Reads that found damage.
     pub corrupt_reads: u64,
     /// Files and log blocks repaired from the drive's own redundancy.
@@ -61,6 +63,7 @@ pub(super) struct Counters {
     pub(super) batches: AtomicU64,
     pub(super) commits: AtomicU64,
     pub(super) log_bytes_written: AtomicU64,
+    pub(super) committer_reads: AtomicU64,
     pub(super) corrupt_reads: AtomicU64,
     pub(super) timeouts: AtomicU64,
     pub(super) read_latency: LatencyWindow,

@@ -102,6 +102,43 @@ pub(super) async fn put(drive: &LocalDrive, key: &str, sequence: u64, len: usize
     drive.commit(commit(key, sequence, len)).await.unwrap()
 }
 
+/// Stages a shard file and commits a record that refers to it.
+pub(super) async fn commit_file(
+    drive: &LocalDrive,
+    key: &str,
+    sequence: u64,
+    location: DataLocation,
+) -> Commit {
+    let mut commit = commit(key, sequence, 1);
+    let record = Arc::make_mut(&mut commit.record);
+    record.header.location = location;
+    record.files = [record.header.data_id].into();
+    commit.inline = None;
+    let stager = drive.stage(record.header.data_id, test_key(key)).await;
+    stager.unwrap().finish().await.unwrap();
+    drive.commit(commit.clone()).await.unwrap();
+    commit
+}
+
+/// Builds the request that removes the record of `commit`.
+pub(super) fn discard_of(commit: &Commit) -> Discard {
+    Discard {
+        fence: commit.fence,
+        record_key: Arc::clone(&commit.record_key),
+        records: vec![(commit.record.header.created_seq, commit.record.header.seq)],
+        keep: [].into(),
+    }
+}
+
+#[track_caller]
+pub(super) fn wait_until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
 pub(super) async fn try_records(drive: &LocalDrive, key: &str) -> Result<Vec<DriveRecord>, Error> {
     read_selected(drive, key, VersionSelector::All).await
 }
@@ -429,12 +466,7 @@ fn scan_pages_through_many_deletions() {
     runtime().block_on(async {
         for sequence in 1..=20 {
             let commit = commit(&format!("{sequence:02}"), sequence, 1);
-            let discard = Discard {
-                fence: commit.fence,
-                record_key: Arc::clone(&commit.record_key),
-                records: vec![(seq_at(sequence), seq_at(sequence))],
-                keep: [].into(),
-            };
+            let discard = discard_of(&commit);
             drive.commit(commit).await.unwrap();
             if sequence % 10 != 4 {
                 drive.discard(discard).await.unwrap();

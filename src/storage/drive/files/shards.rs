@@ -135,6 +135,8 @@ impl ShardFiles {
         file.complete(frames, buffer)?;
         self.failpoints.hit("stage.before-sync");
         let (tmp_file, header) = file.sync(&self.syncs)?;
+        // Loads the directory blocks that the committer needs to publish the file.
+        let _ = self.find_free_generation(data, 0);
         let staged = StagedEntry {
             tmp_file,
             frames_len: header.frames_len,
@@ -303,17 +305,24 @@ impl ShardFiles {
         }
     }
 
-    /// Returns the sorted generations of `data` on disk. This lists a directory, so it is meant
-    /// only for heal.
-    pub(crate) fn generations(&self, data: DataId) -> Result<Vec<u32>, Error> {
-        let names = self.list_fan_out(fan_out(data))?;
-        let mut found: Vec<u32> = names
-            .into_iter()
-            .filter(|name| name.0 == data)
-            .map(|name| name.1)
-            .collect();
-        found.sort_unstable();
-        Ok(found)
+    /// Returns the lowest generation of `data` from `first` on that has no file.
+    pub(crate) fn find_free_generation(&self, data: DataId, first: u32) -> Result<u32, Error> {
+        let directory = self.sync_handle(data)?.directory;
+        for generation in first..u32::MAX {
+            let name = file_name((data, generation));
+            match rustix::fs::statat(&directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+                Err(Errno::NOENT) => return Ok(generation),
+                // Heal must be able to replace a file whose inode is damaged.
+                Err(errno) if generation > first => return Err(from_errno(errno)),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Err(Error::Io(std::io::ErrorKind::AlreadyExists))
+    }
+
+    /// Returns whether a file is open, so that [`ShardFiles::len`] need not read its header.
+    pub(crate) fn is_open(&self, data: DataId, generation: u32) -> bool {
+        self.open_files.get((data, generation)).is_some()
     }
 
     /// Returns the sorted IDs of the files in a fan-out directory, ignoring stray and misplaced

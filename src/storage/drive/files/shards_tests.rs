@@ -226,7 +226,8 @@ fn publish_never_overwrites_generation() {
     assert_eq!(fixture.files.publish(data(1), 1).unwrap_err(), exists);
     fixture.stage(1, &[], b"second");
     fixture.files.publish(data(1), 12).unwrap();
-    assert_eq!(fixture.files.generations(data(1)), Ok(vec![1, 12]));
+    let free = [0, 1, 12].map(|first| fixture.files.find_free_generation(data(1), first));
+    assert_eq!(free, [Ok(0), Ok(2), Ok(13)]);
     assert_eq!(fixture.read_all(1).unwrap(), "first");
     assert_eq!(fixture.files.read(data(1), 12, 1, 3).unwrap(), "eco");
 }

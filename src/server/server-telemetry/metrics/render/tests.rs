@@ -44,6 +44,7 @@ fn drive(path: &str, online: bool) -> DriveSnapshot {
         errors: u64::from(!online),
         batches: 5,
         reattachments: u64::from(online),
+        committer_reads: 0,
         repairs: 0,
     }
 }
