@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFactory, DriveFuture, DriveRecords, Error, Fault,
-    Fence, HealWatermarks, Identity, MemoryDrive, MetaWrite, QueueEntry, QueuePage, QueueRead,
-    QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager,
-    Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
+    Fence, HealWatermarks, Identity, InlineFrames, MemoryDrive, MetaWrite, QueueEntry, QueuePage,
+    QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader,
+    ShardStager, Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
 };
 use tokio::time::sleep;
 use types::{BucketId, DataId, DeploymentId, DriveId, Epoch, ObjectKey, Slot};
@@ -40,6 +40,7 @@ fn records_request() -> RecordsRequest {
         slot: Slot::new(1),
         record_key: Arc::new(RecordKey::object(BucketId::from_u64(1), &key)),
         selector: VersionSelector::All,
+        frames: InlineFrames::All,
     }
 }
 

@@ -25,7 +25,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drive::{Drive, DriveRecord, DriveRecords, RecordKey, RecordsRequest, Status, VersionSelector};
+use drive::{
+    Drive, DriveRecord, DriveRecords, InlineFrames, RecordKey, RecordsRequest, Status,
+    VersionSelector,
+};
 use erasure::Codec;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -379,6 +382,7 @@ impl ErasureSet {
         record_key: &Arc<RecordKey>,
         slot: Slot,
         header: &RecordHeader,
+        frames: InlineFrames,
     ) -> impl Stream<Item = (usize, Result<DriveRecord, ShardHealth>)> + Unpin + Send {
         let selector = VersionSelector::Exact(header.created_seq, header.seq);
         let header = *header;
@@ -388,6 +392,7 @@ impl ErasureSet {
                 slot,
                 record_key: Arc::clone(record_key),
                 selector,
+                frames,
             });
             async move { (drive_index, reply.await) }
         };

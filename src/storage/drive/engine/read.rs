@@ -243,7 +243,8 @@ impl EngineState {
         let mut records = Vec::with_capacity(found.len());
         let mut frames_len = 0;
         for (index, value) in found.iter().enumerate() {
-            let part = if frames_len < INLINE_BYTES_BUDGET {
+            let is_selected = request.frames.includes(value.location.inline_len.into());
+            let part = if is_selected && frames_len < INLINE_BYTES_BUDGET {
                 ReadExtent::WithFrame
             } else {
                 ReadExtent::RecordOnly

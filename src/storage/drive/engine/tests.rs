@@ -14,7 +14,8 @@ use types::{
 use super::{LocalDrive, Options};
 use crate::api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveRecord, Error, Fence, Identity,
-    MetaWrite, Record, RecordsRequest, Scan, Status, VersionSelector, WatermarkUpdate,
+    InlineFrames, MetaWrite, Record, RecordsRequest, Scan, Status, VersionSelector,
+    WatermarkUpdate,
 };
 use crate::encryption::tests::secret;
 use crate::files::{TempDir, format};
@@ -156,6 +157,7 @@ pub(super) async fn read_selected(
             slot,
             record_key,
             selector,
+            frames: InlineFrames::All,
         })
         .await
 }

@@ -168,6 +168,7 @@ impl Disk {
                 is_full = false;
             }
             let inline = stored.inline.clone();
+            let inline = inline.filter(|frame| request.frames.includes(frame.len() as u64));
             let inline = inline.filter(|_| is_full && frames_len < INLINE_BYTES_BUDGET);
             frames_len += inline.as_ref().map_or(0, Bytes::len);
             Ok(DriveRecord {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use drive::{DriveRecord, Record, RecordKey};
+use drive::{DriveRecord, InlineFrames, Record, RecordKey};
 use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
@@ -108,7 +108,7 @@ pub(crate) async fn fetch_record(
     slot: Slot,
     header: &RecordHeader,
 ) -> Result<Arc<Record>, Error> {
-    let mut replicas = set.fetch_replicas(record_key, slot, header);
+    let mut replicas = set.fetch_replicas(record_key, slot, header, InlineFrames::Small);
     let mut unknown = false;
     while let Some((_, replica)) = replicas.next().await {
         match replica {

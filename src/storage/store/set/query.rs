@@ -1,6 +1,6 @@
 //! Hedged reads of a key's records from the drives of a set.
 
-use drive::{DriveRecords, RecordsRequest, VersionSelector};
+use drive::{DriveRecords, InlineFrames, RecordsRequest, VersionSelector};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
@@ -102,7 +102,7 @@ impl ErasureSet {
             requests.send(1);
             local_response = requests.running.next().now_or_never().flatten();
             if let Some((_, _, Ok(records))) = &local_response {
-                initial = self.drives_needed(records);
+                initial = self.drives_needed(records, request.frames);
             }
         }
         requests.send(initial.saturating_sub(requests.sent));
@@ -134,7 +134,7 @@ impl ErasureSet {
             }
         };
         let mut late = requests.hedged.intersection(responses.votes.pending());
-        while lacks_data(&decided, &responses) {
+        while request.frames == InlineFrames::All && lacks_data(&decided, &responses) {
             match timeout(HEDGE_DELAY, requests.running.next()).await {
                 Ok(Some((drive_index, role, Ok(records)))) => {
                     self.add_response(request, &mut responses, drive_index, role, records);
