@@ -43,6 +43,7 @@ use tokio::time::Instant;
 use types::{DeploymentId, Epoch, Geometry, NodeId, RecordHeader, RecordKind, Slot};
 
 use crate::counters::Counters;
+use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
 use crate::error::{Cause, Error};
 use crate::record::data_ids::DataIdGenerator;
@@ -107,6 +108,7 @@ pub(crate) struct ErasureSet {
     pub(crate) classes: parking_lot::RwLock<StorageClasses>,
     pub(crate) leaseholder: Leaseholder,
     pub(crate) md5: Arc<Md5Pool>,
+    pub(crate) inline_budget: InlineBudget,
     pub(crate) data_ids: DataIdGenerator,
     pub(crate) heal_queue: HealQueue,
     /// The pending queue entries, which all sets share.
@@ -141,6 +143,7 @@ pub(crate) struct ErasureSet {
 
 /// Resources that all sets of a store share.
 pub(crate) struct SharedResources {
+    pub(crate) inline_budget: InlineBudget,
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) download_budget: BufferBudget,
     pub(crate) md5: Arc<Md5Pool>,
@@ -218,6 +221,7 @@ impl ErasureSet {
             active_reads: AtomicUsize::new(0),
             md5: Arc::clone(&shared.md5),
             counters: Arc::clone(&shared.counters),
+            inline_budget: shared.inline_budget.clone(),
             data_ids: DataIdGenerator::default(),
             heal_queue: HealQueue::default(),
             backlog: Arc::clone(&shared.backlog),

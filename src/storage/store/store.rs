@@ -27,6 +27,7 @@ use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, Slot, Versio
 use crate::commit::rewrite::fetch_record;
 use crate::commit::{BackgroundCommitter, run_watermark_loop};
 use crate::counters::Counters;
+use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
 use crate::error::{Error, WriteError};
 use crate::heal::coverage::ScanCoverage;
@@ -95,6 +96,7 @@ impl Store {
                 ..Backlog::default()
             }),
             download_budget: BufferBudget::new(download_mib),
+            inline_budget: InlineBudget::new(services.inline_memory),
             md5: Arc::new(Md5Pool::new()),
             counters: Arc::clone(&counters),
             services: Arc::new(services),

@@ -123,7 +123,8 @@ impl Disk {
         self.insert_queue_entries(queued);
         let stored = StoredRecord {
             record,
-            inline,
+            // Like a real drive, release the sender's buffer.
+            inline: inline.as_deref().map(Bytes::copy_from_slice),
             slot: fence.slot,
             index_corrupt: false,
             log_corrupt: false,

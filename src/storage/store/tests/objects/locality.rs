@@ -43,7 +43,7 @@ fn on_first_node() -> StoreServices {
 #[tokio::test(start_paused = true)]
 async fn lookup_queries_local_drives_and_fewest_other_nodes_once() {
     let (fixture, store) = cluster();
-    for (size, remote) in [(4096, 1), (100_000, 2), (200_000, 1)] {
+    for (size, remote) in [(4096, 1), (100_000, 2), (200_000, 2), (1_100_000, 1)] {
         for number in 0..8 {
             let name = format!("{size}-{number}");
             let bytes = content(size, number);
