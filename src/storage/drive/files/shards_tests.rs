@@ -429,3 +429,21 @@ fn walk_yields_every_file_and_skips_strays() {
     let errors = fixture.files.walk().filter(Result::is_err).count();
     assert_eq!(errors, 1, "a missing directory is reported");
 }
+
+#[test]
+fn finished_file_keeps_no_preallocated_space() {
+    let fixture = Fixture::new();
+    let mut buffer = AlignedBuffer::new(BUFFER_LEN);
+    let mut file = fixture.files.create(data(1), &test_key()).unwrap();
+    let bytes = content(300_000);
+    for frame in bytes.chunks(100_000) {
+        file.preallocate(frame.len());
+        file.append(&[Bytes::copy_from_slice(frame)], &mut buffer)
+            .unwrap();
+    }
+    fixture.files.finish(file, &[], &mut buffer).unwrap();
+    fixture.files.publish(data(1), 1).unwrap();
+    assert!(fixture.read_all(1).unwrap() == bytes);
+    let allocated = rustix::fs::stat(fixture.path(1)).unwrap().st_blocks * 512;
+    assert!(allocated < 400_000, "{allocated}");
+}
