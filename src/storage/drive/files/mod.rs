@@ -18,6 +18,7 @@ mod inspect;
 mod mount_tests;
 mod open_files;
 mod probe;
+mod read_ahead;
 mod root;
 mod shards;
 #[cfg(test)]

@@ -17,6 +17,7 @@ use super::directories::Directories;
 use super::fs_util;
 use super::header::{HEADER_LEN, ShardHeader};
 use super::open_files::{OpenFile, OpenFileCache, ShardFileId};
+use super::read_ahead::prefetch;
 use super::root::DriveRoot;
 use super::staging::{StagingFile, TmpFile};
 use super::syncs::SyncTracker;
@@ -279,6 +280,7 @@ impl ShardFiles {
         let read = self
             .buffers
             .read(len, |bytes| read_cached(&file.file, bytes, pos))?;
+        file.pattern.lock().record_hit(pos);
         // Check the length last: on file systems without non-blocking reads, such as FUSE, `fstat`
         // can block too.
         check_len(&file).ok().map(|()| read)
@@ -362,6 +364,7 @@ impl ShardFiles {
         let open = OpenFile {
             file,
             frames_len: header.frames_len,
+            pattern: Mutex::default(),
         };
         check_len(&open)?;
         Ok((open, header))
@@ -427,6 +430,10 @@ fn file_offset(file: &OpenFile, offset: u64, len: usize) -> Result<u64, Error> {
 /// Reads a range of an open file's frames.
 pub(super) fn read_frames(file: &OpenFile, offset: u64, len: usize) -> Result<Bytes, Error> {
     let pos = file_offset(file, offset, len)?;
+    let window = file.pattern.lock().record_miss(pos, len as u64);
+    if let Some(window) = window {
+        prefetch(&file.file, window);
+    }
     let bytes = fs_util::read_up_to(&file.file, pos, len).map_err(from_read_errno)?;
     if bytes.len() < len {
         Err(READ_PAST_END)

@@ -389,6 +389,7 @@ fn unreadable_frames_are_corrupt() {
     let file = OpenFile {
         file: crate::os_error::tests::unreadable_file().into(),
         frames_len: 100,
+        pattern: parking_lot::Mutex::default(),
     };
     assert_eq!(read_frames(&file, 10, 50), Err(UNREADABLE));
 }
