@@ -7,6 +7,7 @@ pub(crate) mod bucket_state;
 pub(crate) mod fences;
 pub(crate) mod file_check;
 pub(crate) mod heal_queue;
+mod hedge;
 pub(crate) mod key_locks;
 pub(crate) mod leaseholder;
 pub(crate) mod lifecycle_source;
@@ -23,7 +24,6 @@ pub(crate) mod write_set;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
 
 use drive::{
     Drive, DriveRecord, DriveRecords, InlineFrames, RecordKey, RecordsRequest, Status,
@@ -52,6 +52,7 @@ use crate::record::strip_substitute;
 use crate::set::backlog::Backlog;
 use crate::set::file_check::FullFileCheck;
 use crate::set::heal_queue::HealQueue;
+use crate::set::hedge::HedgeTimer;
 use crate::set::leaseholder::{Lease, Leaseholder, is_lease_error};
 use crate::set::presumption::PresumptionDelay;
 use crate::set::rescan::RescanSlots;
@@ -61,8 +62,6 @@ use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
 use crate::set::write_set::{Exclusions, group_by_node};
 
-/// How long a read waits for any response before it queries an additional drive.
-pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(80);
 /// The read-ahead memory of a set for repairs, and again for verification.
 const HEAL_READ_AHEAD_MIB: usize = 32;
 
@@ -120,6 +119,7 @@ pub(crate) struct ErasureSet {
     pub(crate) full_file_check: FullFileCheck,
     pub(crate) rescan: RescanSlots,
     pub(crate) stragglers: Stragglers,
+    pub(crate) hedge: HedgeTimer,
     pub(crate) presumption_delay: PresumptionDelay,
     /// Read-ahead memory for repairs. Verification has its own budget, so that neither waits for
     /// the other.
@@ -230,6 +230,7 @@ impl ErasureSet {
             unmovable_since: parking_lot::Mutex::default(),
             full_file_check: FullFileCheck::default(),
             rescan: RescanSlots::default(),
+            hedge: HedgeTimer::new(config.drives.len()),
             stragglers: Stragglers::new(config.drives.clone()),
             presumption_delay: PresumptionDelay::default(),
             repair_budget: BufferBudget::new(HEAL_READ_AHEAD_MIB),

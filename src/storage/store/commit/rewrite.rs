@@ -18,7 +18,7 @@ use crate::protocol::heal::HealDepth;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;
-use crate::set::{BufferBudget, ErasureSet, HEDGE_DELAY};
+use crate::set::{BufferBudget, ErasureSet};
 use crate::shards::inline::{self, KeyRef};
 use crate::shards::missing_shards_error;
 
@@ -347,7 +347,7 @@ impl ErasureSet {
             let response = if present.len() < header.write_quorum() {
                 responses.next().await
             } else {
-                let next = tokio::time::timeout(HEDGE_DELAY, responses.next());
+                let next = tokio::time::timeout(self.hedge.delay(), responses.next());
                 next.await.ok().flatten()
             };
             match response {

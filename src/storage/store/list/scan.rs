@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::error::{Cause, Error};
 use crate::list::ListView;
-use crate::set::{ErasureSet, HEDGE_DELAY};
+use crate::set::ErasureSet;
 
 /// One drive's scan.
 pub(crate) struct Cursor {
@@ -241,7 +241,7 @@ impl SetScan {
             let response = if self.spare_drives.is_empty() {
                 Ok(running.next().await)
             } else {
-                timeout(HEDGE_DELAY, running.next()).await
+                timeout(self.set.hedge.delay(), running.next()).await
             };
             let cursor_to_retry = match response {
                 Ok(None) => return Err(NO_READ_QUORUM),
