@@ -13,6 +13,8 @@ use crate::upload_pool::UploadPool;
 /// [`UPLOAD_MEMORY_PER_DRIVE`] for each drive.
 const UPLOAD_MEMORY_BASE: u64 = 128 << 20;
 const UPLOAD_MEMORY_PER_DRIVE: u64 = 4 << 20;
+/// With ample memory, uploads get a 64th of it, up to this many bytes per drive.
+const UPLOAD_MEMORY_PER_DRIVE_MAX: u64 = 128 << 20;
 
 /// Timeouts and resource limits of a drive.
 #[derive(Debug, Clone)]
@@ -60,7 +62,8 @@ impl Limits {
         let per_drive = |total: u64| usize::try_from(total).unwrap_or(usize::MAX) / drives.max(1);
         let defaults = Self::default();
         let upload_memory = UPLOAD_MEMORY_BASE + UPLOAD_MEMORY_PER_DRIVE * drives as u64;
-        let upload_memory = upload_memory.min(memory / 4);
+        let ample = (memory / 64).min(UPLOAD_MEMORY_PER_DRIVE_MAX * drives as u64);
+        let upload_memory = upload_memory.max(ample).min(memory / 4);
         Self {
             open_files: per_drive(descriptors / 4).clamp(1, defaults.open_files),
             open_segments: per_drive(descriptors / 8).clamp(1, defaults.open_segments),
@@ -152,6 +155,8 @@ mod tests {
         };
         assert_eq!(limits_for(16, 4096, 512 << 20), ([64, 32], 96, 2048));
         assert_eq!(limits_for(60, 64, 256 << 20), ([1, 1], 48, 273));
-        assert_eq!(limits_for(4, u64::MAX, u64::MAX), ([256, 256], 108, 9216));
+        assert_eq!(limits_for(4, u64::MAX, 8 << 30), ([256, 256], 108, 9216));
+        assert_eq!(limits_for(16, 4096, 64 << 30).1, 768);
+        assert_eq!(limits_for(4, 4096, u64::MAX).1, 384);
     }
 }
