@@ -152,6 +152,15 @@ impl DriveFactory for RemoteDriveFactory {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remote_drive_passes_conformance_suite() {
+    check_conformance().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 24)]
+async fn remote_drive_passes_conformance_suite_with_several_shard_connections() {
+    check_conformance().await;
+}
+
+async fn check_conformance() {
     let node = start_node(&SEED).await;
     let peers = connect_peers(&SEED, &node.address);
     let memory_drives = Vec::new();
