@@ -4,7 +4,7 @@
 //! applies it to the index and acknowledges the jobs. Jobs that arrive meanwhile form the next
 //! batch, so no timer is needed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,6 +21,7 @@ use super::manifest::SegmentState;
 use super::options::Limits;
 use super::prefetch::Prefetcher;
 use super::queue::{Force, Job, ReplySender};
+use super::scope::RecordScope;
 use super::segment::WritePurpose;
 use super::shared::{EngineState, FlushTask};
 use super::stats::Counters;
@@ -101,7 +102,7 @@ pub(super) struct PendingBatch {
     pub(super) freed: Vec<FreedSpace>,
     pub(super) added_bytes: u64,
     pub(super) commits: u64,
-    pub(super) prune_candidates: Vec<(Slot, SequenceNumber, Arc<RecordKey>)>,
+    pub(super) prune_candidates: Vec<(Slot, SequenceNumber, RecordScope)>,
     pub(super) published: Vec<PublishedFile>,
     pub(super) obsolete_files: Vec<(DataId, u32)>,
     pub(super) rebuild_state: Option<RebuildState>,
@@ -110,7 +111,9 @@ pub(super) struct PendingBatch {
     /// Number of entries that remove a shard file's generation from the index.
     pub(super) file_removals: usize,
     /// Keys whose drop entries did not fit, and that a later batch must prune.
-    pub(super) deferred_prunes: Vec<RecordKey>,
+    pub(super) deferred_prunes: Vec<RecordScope>,
+    /// Keys that were pruned whole for one version, which the other versions need not repeat.
+    pub(super) pruned_keys: BTreeSet<Arc<RecordKey>>,
     /// Number of keys that were not pruned because their records may not be in memory.
     pub(super) prune_misses: usize,
     waiters: Vec<(Waiter, Result<(), Error>)>,
@@ -134,6 +137,7 @@ impl PendingBatch {
         self.drop_bytes = 0;
         self.file_removals = 0;
         self.prune_misses = 0;
+        self.pruned_keys.clear();
         self.prune_candidates.clear();
         self.published.clear();
         self.obsolete_files.clear();
@@ -186,16 +190,16 @@ pub(super) struct Committer {
 /// committed.
 #[derive(Default)]
 pub(super) struct PruneQueue {
-    slots: BTreeMap<u16, BTreeMap<SequenceNumber, Arc<RecordKey>>>,
+    slots: BTreeMap<u16, BTreeMap<SequenceNumber, RecordScope>>,
     len: usize,
 }
 
 impl PruneQueue {
     /// Adds a key, unless the queue is full.
-    pub(super) fn push(&mut self, slot: Slot, seq: SequenceNumber, record_key: Arc<RecordKey>) {
+    pub(super) fn push(&mut self, slot: Slot, seq: SequenceNumber, scope: RecordScope) {
         if self.len < MAX_PRUNE_CANDIDATES {
             let slot = self.slots.entry(slot.number()).or_default();
-            self.len += usize::from(slot.insert(seq, record_key).is_none());
+            self.len += usize::from(slot.insert(seq, scope).is_none());
         }
     }
 
@@ -204,19 +208,19 @@ impl PruneQueue {
         &mut self,
         slot: Slot,
         watermarks: &Watermarks,
-    ) -> Vec<Arc<RecordKey>> {
+    ) -> Vec<RecordScope> {
         let Some(by_seq) = self.slots.get_mut(&slot.number()) else {
             return Vec::new();
         };
         let mut taken: Vec<_> = by_seq
             .extract_if(.., |seq, _| watermarks.covers(slot, *seq))
-            .map(|(_, record_key)| record_key)
+            .map(|(_, scope)| scope)
             .collect();
         self.len -= taken.len();
         if by_seq.is_empty() {
             self.slots.remove(&slot.number());
         }
-        taken.sort_unstable_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
+        taken.sort_unstable();
         taken.dedup();
         taken
     }
@@ -431,18 +435,16 @@ impl Committer {
                 let result = self.prepare_rebuild_state(rebuild_state, space);
                 self.add_waiter(reply_tx, result);
             }
-            Job::Prune(record_keys) if space < LogSpace::Low => {
-                self.pending.deferred_prunes.extend(record_keys);
+            Job::Prune(scopes) if space < LogSpace::Low => {
+                self.pending.deferred_prunes.extend(scopes);
             }
-            Job::Prune(record_keys) => record_keys
-                .iter()
-                .for_each(|key| self.prune_or_defer(key, 0)),
+            Job::Prune(scopes) => scopes.iter().for_each(|key| self.prune_or_defer(key, 0)),
             Job::PruneLoaded(loaded, reply_tx) => {
-                for (record_key, loads) in loaded {
+                for (scope, loads) in loaded {
                     if space < LogSpace::Low {
-                        self.pending.deferred_prunes.push(record_key);
+                        self.pending.deferred_prunes.push(scope);
                     } else {
-                        self.prune_or_defer(&record_key, loads);
+                        self.prune_or_defer(&scope, loads);
                     }
                 }
                 self.add_waiter(reply_tx, Ok(()));
@@ -507,8 +509,8 @@ impl Committer {
         if let Some(rebuild_state) = pending.rebuild_state {
             self.shared.health.set_rebuild_state(rebuild_state);
         }
-        for (slot, seq, record_key) in pending.prune_candidates.drain(..) {
-            self.prune_queue.push(slot, seq, record_key);
+        for (slot, seq, scope) in pending.prune_candidates.drain(..) {
+            self.prune_queue.push(slot, seq, scope);
         }
         if !pending.obsolete_files.is_empty() {
             self.shared

@@ -501,7 +501,9 @@ fn merge_runs(
         })
     })?;
     if !finder.found.is_empty() {
-        shared.queue.push(Job::Prune(finder.found));
+        shared.queue.push(Job::Prune(
+            finder.found.into_iter().map(Into::into).collect(),
+        ));
     }
     Ok(())
 }

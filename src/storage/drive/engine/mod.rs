@@ -49,6 +49,7 @@ mod reclaim_tests;
 mod replay;
 mod reserve;
 mod salvage;
+mod scope;
 mod segment;
 mod shared;
 mod sizing;

@@ -638,11 +638,14 @@ impl RecoveryState {
                 continue;
             }
             if self.watermarks.covers(slot, seq) {
-                to_prune.push(record_key);
+                to_prune.push(record_key.into());
             } else {
-                prune_queue.push(slot, seq, Arc::new(record_key));
+                prune_queue.push(slot, seq, record_key.into());
             }
         }
+        // A key with many new versions is read once.
+        to_prune.sort_unstable();
+        to_prune.dedup();
         if !to_prune.is_empty() {
             shared.queue.push(super::queue::Job::Prune(to_prune));
         }

@@ -13,6 +13,7 @@ use super::compactor::run_job;
 use super::index_value::{IndexValue, LogLocation};
 use super::options::Limits;
 use super::queue::{Job, Turn};
+use super::scope::RecordScope;
 use super::shared::{EngineState, RawRecord, ReadExtent};
 use super::stats::Counters;
 use super::tree::Tree;
@@ -39,14 +40,14 @@ const MAX_MISSES_PER_BATCH: usize = 4;
 #[derive(Default)]
 pub(super) struct PruneBacklog {
     /// How often each key was loaded in vain.
-    keys: BTreeMap<RecordKey, u8>,
+    keys: BTreeMap<RecordScope, u8>,
     /// Whether a thread is working on the backlog.
     pub(super) is_loading: bool,
 }
 
 impl PruneBacklog {
     /// Removes the next keys in key order, starting again at the lowest after the highest.
-    fn take_chunk(&mut self, from: Option<RecordKey>) -> Vec<(RecordKey, u8)> {
+    fn take_chunk(&mut self, from: Option<RecordScope>) -> Vec<(RecordScope, u8)> {
         let mut chunk = Vec::new();
         if let Some(from) = from {
             let after = (std::ops::Bound::Excluded(from), std::ops::Bound::Unbounded);
@@ -114,7 +115,7 @@ enum Request {
 impl Committer {
     /// Returns `job` if it can run now. Otherwise parks it until its data is in memory.
     pub(super) fn park_if_uncached(&self, job: Job) -> Option<Job> {
-        let (record_key, request) = match &job {
+        let (scope, request) = match &job {
             Job::Commit(commit, _) => {
                 let slot = commit.fence.slot;
                 let seq = commit.record.header.seq;
@@ -127,28 +128,34 @@ impl Committer {
                 } else {
                     Request::Publish(record)
                 };
-                (Arc::clone(&commit.record_key), request)
+                (
+                    RecordScope::of_record(&commit.record_key, &commit.record.header),
+                    request,
+                )
             }
             Job::Discard(discard, _) => {
                 let targets = discard.records.iter().copied().collect();
-                (Arc::clone(&discard.record_key), Request::Discard(targets))
+                (
+                    RecordKey::clone(&discard.record_key).into(),
+                    Request::Discard(targets),
+                )
             }
             _ => return Some(job),
         };
+        let record_key = Arc::clone(&scope.record_key);
         let queue = &self.shared.queue;
         match queue.take_turn(&record_key) {
             Turn::Blocked => queue.park(&record_key, job),
-            Turn::First if job.should_run() && !self.is_cached(&record_key, &request) => {
+            Turn::First if job.should_run() && !self.is_cached(&scope, &request) => {
                 queue.park(&record_key, job);
                 // Other commits can overtake this one, which then needs the duplicate check.
                 let request = match request {
                     Request::Publish(record) => Request::Commit(record),
                     request => request,
                 };
-                let loaded_key = Arc::clone(&record_key);
                 let task = move |shared: &EngineState| {
-                    prefetch(shared, &loaded_key, &request);
-                    shared.queue.resume(&loaded_key);
+                    prefetch(shared, &scope, &request);
+                    shared.queue.resume(&scope.record_key);
                 };
                 if !self.prefetcher.spawn(&self.shared, task) {
                     queue.resume(&record_key);
@@ -161,15 +168,18 @@ impl Committer {
 
     /// Prunes a key if its records are in memory, and otherwise adds it to the backlog. `loads` is
     /// how often the key has been in the backlog.
-    pub(super) fn prune_or_defer(&mut self, record_key: &RecordKey, loads: u8) {
+    pub(super) fn prune_or_defer(&mut self, scope: &RecordScope, loads: u8) {
+        if self.pending.pruned_keys.contains(&scope.record_key) {
+            return;
+        }
         let is_untested = loads == 0 && self.pending.prune_misses >= MAX_MISSES_PER_BATCH;
-        if loads >= MAX_LOADS || !is_untested && self.is_cached(record_key, &Request::Prune) {
-            return self.prune_superseded(record_key);
+        if loads >= MAX_LOADS || !is_untested && self.is_cached(scope, &Request::Prune) {
+            return self.prune_superseded(scope);
         }
         self.pending.prune_misses += 1;
         let mut backlog = self.shared.prune_backlog.lock();
         if backlog.keys.len() < MAX_BACKLOG_KEYS {
-            let stored = backlog.keys.entry(record_key.clone()).or_default();
+            let stored = backlog.keys.entry(scope.clone()).or_default();
             *stored = loads.max(*stored);
         }
     }
@@ -182,13 +192,13 @@ impl Committer {
         }
     }
 
-    fn is_cached(&self, record_key: &RecordKey, request: &Request) -> bool {
+    fn is_cached(&self, scope: &RecordScope, request: &Request) -> bool {
         let loader = Loader {
             shared: &self.shared,
             tree: &self.tree,
             mode: ReadMode::NonBlocking,
         };
-        loader.load(record_key, request) != Err(NOT_CACHED)
+        loader.load(scope, request) != Err(NOT_CACHED)
     }
 
     /// Runs an index lookup, and counts it if it needs the disk. Never fails for a cache miss.
@@ -220,13 +230,13 @@ fn drain_prune_backlog(shared: &EngineState) {
     let mut last = None;
     loop {
         let mut chunk = shared.prune_backlog.lock().take_chunk(last);
-        last = chunk.last().map(|(record_key, _)| record_key.clone());
+        last = chunk.last().map(|(scope, _)| scope.clone());
         if last.is_none() {
             // Wakes a caller that waits to close the drive.
             return shared.tasks.update(|_| {});
         }
-        for (record_key, loads) in &mut chunk {
-            prefetch(shared, record_key, &Request::Prune);
+        for (scope, loads) in &mut chunk {
+            prefetch(shared, scope, &Request::Prune);
             *loads += 1;
         }
         if run_job(shared, |reply_tx| Job::PruneLoaded(chunk, reply_tx)).is_err() {
@@ -236,12 +246,12 @@ fn drain_prune_backlog(shared: &EngineState) {
     }
 }
 
-fn prefetch(shared: &EngineState, record_key: &RecordKey, request: &Request) {
+fn prefetch(shared: &EngineState, scope: &RecordScope, request: &Request) {
     if !shared.tasks.with_state(|tasks| tasks.stop) {
         let tree = &shared.tree();
         let mode = ReadMode::Point;
         // The committer gets the same error, and handles it.
-        let _ = Loader { shared, tree, mode }.load(record_key, request);
+        let _ = Loader { shared, tree, mode }.load(scope, request);
     }
 }
 
@@ -268,11 +278,11 @@ struct Loader<'a> {
 }
 
 impl Loader<'_> {
-    fn load(&self, record_key: &RecordKey, request: &Request) -> Result<(), Error> {
+    fn load(&self, scope: &RecordScope, request: &Request) -> Result<(), Error> {
         if let Request::Publish(record) = request {
             return self.load_shard_files(record);
         }
-        let records = self.load_records(record_key)?;
+        let records = self.load_records(scope)?;
         let mut added = None;
         if let Request::Commit(record) = request {
             self.load_shard_files(record)?;
@@ -286,7 +296,7 @@ impl Loader<'_> {
             let seq = newest.entry(header.version).or_insert(header.seq);
             *seq = header.seq.max(*seq);
         }
-        self.load_removal(record_key, &records, |header| match request {
+        self.load_removal(&scope.record_key, &records, |header| match request {
             Request::Discard(targets) => targets.contains(&(header.created_seq, header.seq)),
             _ => newest.get(&header.version) != Some(&header.seq),
         })
@@ -319,21 +329,15 @@ impl Loader<'_> {
             let prefix = record_key.object_parts_prefix().unwrap_or_default();
             return visit_parts(self.tree, &prefix, self.mode, |_, _| {});
         };
-        let records = self.load_records(&object)?;
+        let records = self.load_records(&object.into())?;
         let mut multipart = records.iter().filter(|value| is_multipart(value));
         multipart.try_for_each(|value| self.load_log_entry(value).map(drop))
     }
 
-    fn load_records(&self, record_key: &RecordKey) -> Result<Vec<IndexValue>, Error> {
-        let bytes = record_key.as_bytes();
-        let hash = self.shared.run_keys.filter_hash(bytes);
-        let mut records = Vec::new();
-        self.tree
-            .visit_records(bytes, None, hash, self.mode, |_, value| {
-                records.push(value);
-                true
-            })?;
-        Ok(records)
+    fn load_records(&self, scope: &RecordScope) -> Result<Vec<IndexValue>, Error> {
+        Ok(scope
+            .load(self.tree, &self.shared.run_keys, self.mode)?
+            .values)
     }
 
     fn load_file_ids(&self, records: &[IndexValue]) -> Result<Vec<DataId>, Error> {

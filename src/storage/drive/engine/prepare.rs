@@ -12,6 +12,7 @@ use super::keys;
 use super::log_record::{self, FreedSpace, RecordExtent};
 use super::prefetch::visit_parts;
 use super::queue::MovedRecord;
+use super::scope::{RecordScope, may_share_files};
 use super::stats::Counters;
 use super::tree::{encode_descending, is_record_of};
 use crate::api::{Commit, Discard, Error, Fence, MetaWrite, NO_SHARD, Record, WatermarkUpdate};
@@ -51,8 +52,8 @@ impl Committer {
         slots.sort_unstable();
         slots.dedup();
         for slot in slots {
-            for record_key in self.prune_queue.take_committed(slot, &self.watermarks) {
-                self.prune_or_defer(&record_key, 0);
+            for scope in self.prune_queue.take_committed(slot, &self.watermarks) {
+                self.prune_or_defer(&scope, 0);
             }
         }
     }
@@ -97,9 +98,10 @@ impl Committer {
         let seq = record.header.seq;
         let hash = self.shared.run_keys.filter_hash(record_key.as_bytes());
         let is_newest = self.is_newest(fence.slot, seq);
+        let scope = RecordScope::of_record(&record_key, &record.header);
         let mut replaces = None;
         if !is_newest {
-            replaces = self.check_duplicate(&record_key, &record)?;
+            replaces = self.check_duplicate(&scope, &record)?;
         }
         if inline != Some(NO_SHARD) {
             self.publish(&record)?;
@@ -135,12 +137,10 @@ impl Committer {
         self.pending.commits += 1;
         self.put_queue_changes(&queued, &[]);
         if may_supersede && (!is_newest || self.watermarks.covers(fence.slot, seq)) {
-            self.prune_superseded(&record_key);
+            self.prune_superseded(&scope);
         }
         if may_supersede && !self.watermarks.covers(fence.slot, seq) {
-            self.pending
-                .prune_candidates
-                .push((fence.slot, seq, record_key));
+            self.pending.prune_candidates.push((fence.slot, seq, scope));
         }
         Ok(())
     }
@@ -178,11 +178,11 @@ impl Committer {
     /// different record has the same sequence number.
     fn check_duplicate(
         &self,
-        record_key: &RecordKey,
+        scope: &RecordScope,
         record: &Record,
     ) -> Result<Option<FreedSpace>, Error> {
         // Skip the comparison if the index is unreadable, so that heal can rewrite the record.
-        let records = self.load_records(record_key).unwrap_or_default();
+        let (records, _) = self.load_scope(scope).unwrap_or_default();
         let Some(indexed) = records
             .iter()
             .find(|indexed| indexed.value.header.seq == record.header.seq)
@@ -312,21 +312,21 @@ impl Committer {
 
     /// Returns the records of a key, newest first, with the pending batch applied.
     pub(super) fn load_records(&self, record_key: &RecordKey) -> Result<Vec<IndexedRecord>, Error> {
+        Ok(self.load_scope(&record_key.clone().into())?.0)
+    }
+
+    /// Like [`Self::load_records`], but may leave out the versions outside `scope`. Also returns
+    /// whether it did.
+    fn load_scope(&self, scope: &RecordScope) -> Result<(Vec<IndexedRecord>, bool), Error> {
+        let record_key = &scope.record_key;
         let bytes = record_key.as_bytes();
-        let mut records = Vec::new();
-        let hash = self.shared.run_keys.filter_hash(bytes);
-        self.read_index(|mode| {
-            records.clear();
-            self.tree
-                .visit_records(bytes, None, hash, mode, |key, value| {
-                    records.push(IndexedRecord {
-                        key: key.to_vec(),
-                        value,
-                        record: None,
-                    });
-                    true
-                })
-        })?;
+        let loaded = self.read_index(|mode| scope.load(&self.tree, &self.shared.run_keys, mode))?;
+        let with_key = |value: IndexValue| IndexedRecord {
+            key: record_key.index_key(value.header.created_seq, value.header.seq),
+            value,
+            record: None,
+        };
+        let mut records: Vec<_> = loaded.values.into_iter().map(with_key).collect();
         let updates = self.pending.updates.iter();
         let changes = updates.map(|update| (self.pending.key(update), &update.change));
         let mut last = BTreeMap::new();
@@ -341,8 +341,18 @@ impl Committer {
                 records.push(IndexedRecord { key, value, record });
             }
         }
+        if loaded.is_partial {
+            // The pending batch can add other versions, and multipart records.
+            records.retain(|indexed| Some(indexed.value.header.created_seq) == scope.version);
+            if records
+                .iter()
+                .any(|indexed| may_share_files(&indexed.value))
+            {
+                return self.load_scope(&scope.widen());
+            }
+        }
         records.sort_by(|left, right| left.key.cmp(&right.key));
-        Ok(records)
+        Ok((records, loaded.is_partial))
     }
 
     /// Adds metadata KV writes. They have reserved space, because the server cannot start without
@@ -395,16 +405,20 @@ impl Committer {
 
     /// Drops the records that a newer committed record of the same version supersedes (commit rule
     /// 6). Drops that do not fit in this batch are deferred.
-    pub(super) fn prune_superseded(&mut self, record_key: &RecordKey) {
+    pub(super) fn prune_superseded(&mut self, scope: &RecordScope) {
+        let record_key = &scope.record_key;
         let budget = MAX_DROP_BYTES.saturating_sub(self.pending.drop_bytes);
         let max_drops = budget / (record_key.as_bytes().len() + DROP_ENTRY_OVERHEAD);
         if max_drops == 0 {
-            return self.pending.deferred_prunes.push(record_key.clone());
+            return self.pending.deferred_prunes.push(scope.clone());
         }
         // If the key is unreadable now, compaction finds it again later.
-        let Ok(records) = self.load_records(record_key) else {
+        let Ok((records, is_partial)) = self.load_scope(scope) else {
             return;
         };
+        if scope.version.is_some() && !is_partial {
+            self.pending.pruned_keys.insert(Arc::clone(record_key));
+        }
         let is_committed = |indexed: &IndexedRecord| {
             self.watermarks
                 .covers(indexed.value.slot, indexed.value.header.seq)
@@ -427,7 +441,7 @@ impl Committer {
                 records.into_iter().partition(is_superseded);
             if removed.len() > max_drops {
                 remaining.extend(removed.drain(max_drops..));
-                self.pending.deferred_prunes.push(record_key.clone());
+                self.pending.deferred_prunes.push(scope.widen());
             }
             let before = self.pending.buffer.len();
             self.remove_records(record_key, &removed, &remaining, &[]);

@@ -10,6 +10,7 @@ use types::RecordKind;
 use super::entry::RebuildState;
 use super::index_value::LogLocation;
 use super::queue_entries;
+use super::scope::RecordScope;
 use super::segment::WritePurpose;
 use crate::api::{Commit, CommitAck, Discard, Error, Fence, MetaWrite};
 use crate::encryption::MAC_LEN;
@@ -58,9 +59,9 @@ pub(super) enum Job {
     /// Changes the drive's rebuild state.
     SetRebuildState(RebuildState, ReplySender<()>),
     /// Drops the superseded records of these keys.
-    Prune(Vec<RecordKey>),
+    Prune(Vec<RecordScope>),
     /// Like `Prune`, for keys that have been prefetched the given number of times.
-    PruneLoaded(Vec<(RecordKey, u8)>, ReplySender<()>),
+    PruneLoaded(Vec<(RecordScope, u8)>, ReplySender<()>),
     /// Writes the pending commit watermarks.
     Sync(Force, ReplySender<()>),
     /// Freezes the active memtable.
