@@ -105,6 +105,10 @@ pub(super) struct PendingBatch {
     pub(super) prune_candidates: Vec<(Slot, SequenceNumber, RecordScope)>,
     pub(super) published: Vec<PublishedFile>,
     pub(super) obsolete_files: Vec<(DataId, u32)>,
+    /// The files that this batch has moved out of `tmp/`.
+    pub(super) new_files: Vec<(DataId, u32)>,
+    /// Files that may be unreferenced, in addition to `obsolete_files`.
+    pub(super) orphan_candidates: Vec<(DataId, u32)>,
     pub(super) rebuild_state: Option<RebuildState>,
     /// Bytes used so far for dropping superseded records.
     pub(super) drop_bytes: usize,
@@ -141,6 +145,8 @@ impl PendingBatch {
         self.prune_candidates.clear();
         self.published.clear();
         self.obsolete_files.clear();
+        self.new_files.clear();
+        self.orphan_candidates.clear();
         self.rebuild_state = None;
     }
 
@@ -338,6 +344,7 @@ impl Committer {
                 self.prepare(job, space);
             }
         }
+        self.prepare_orphan_candidates(space);
         if !self.pending.is_empty() || forced && space != LogSpace::None {
             self.write()?;
             self.apply();
@@ -449,6 +456,10 @@ impl Committer {
                 }
                 self.add_waiter(reply_tx, Ok(()));
             }
+            Job::AddOrphanCandidates(files, reply_tx) => {
+                self.pending.orphan_candidates.extend(files);
+                self.add_waiter(reply_tx, Ok(()));
+            }
             Job::Sync(_, reply_tx) => self.add_waiter(reply_tx, Ok(())),
             Job::Freeze(reply_tx) => self.pending.freeze_waiters.push(reply_tx),
         }
@@ -511,6 +522,11 @@ impl Committer {
         }
         for (slot, seq, scope) in pending.prune_candidates.drain(..) {
             self.prune_queue.push(slot, seq, scope);
+        }
+        if !pending.obsolete_files.is_empty() || !pending.orphan_candidates.is_empty() {
+            self.shared
+                .tasks
+                .with_state(|tasks| tasks.has_orphan_candidates = true);
         }
         if !pending.obsolete_files.is_empty() {
             self.shared

@@ -17,7 +17,8 @@ use super::garbage::{GarbageTracker, is_nearly_dead, is_sparse};
 use super::index_value::{self, LogLocation};
 use super::keys;
 use super::log::LogPosition;
-use super::orphans::OrphanSweeper;
+use super::options::Limits;
+use super::orphans::OrphanCollector;
 use super::queue::{Force, Job, MovedRecord, ReplySender};
 use super::replay::SegmentReader;
 use super::salvage::Salvager;
@@ -59,6 +60,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const STAGED_FILE_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Replaces `STAGED_FILE_TTL` on a full drive.
 const STAGED_FILE_TTL_WHEN_FULL: Duration = Duration::from_secs(3600);
+/// How often damaged segments may be collected again. Heal may have rewritten their records.
+const DAMAGED_SEGMENT_RETRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// How often to check whether a retired segment still has readers.
 const RETIRED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -79,10 +82,12 @@ struct Compactor {
     written_at_review: u64,
 }
 
-/// Runs until the drive closes. `crashed` is true if the last shutdown was unclean.
-pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool, review_interval: Duration) {
+/// Runs until the drive closes.
+pub(super) fn run(checkpointer: &Arc<Checkpointer>, limits: &Limits) {
     let shared = &checkpointer.shared;
-    let mut orphans = OrphanSweeper::new(shared, crashed);
+    let mut orphans = OrphanCollector::new(shared, limits.cache_bytes);
+    let review_interval = limits.review_interval;
+    let mut damage_retried = Instant::now();
     let mut compactor = Compactor::default();
     let mut next_review = Instant::now() + review_interval;
     let mut reviews_left = REVIEWS_AFTER_CHANGE;
@@ -126,8 +131,9 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool, review_interv
         } else {
             STAGED_FILE_TTL
         });
-        if orphans.step() {
-            // Retry these segments with each sweep: heal may have rewritten their damaged records.
+        orphans.poll();
+        if damage_retried.elapsed() >= DAMAGED_SEGMENT_RETRY_INTERVAL {
+            damage_retried = Instant::now();
             compactor.damaged.clear();
         }
     }
@@ -147,7 +153,7 @@ pub(super) fn remove_obsolete_files(shared: &EngineState) {
         }
         shared.failpoints.hit("drop.before-unlink");
         if let Err(error) = shared.shards.remove(data, generation) {
-            // The file stays hidden from readers until the orphan sweep removes it.
+            // The file stays hidden from readers until it is removed as an orphan.
             tracing::warn!(%data, generation, %error, "failed to remove a shard file");
             continue;
         }

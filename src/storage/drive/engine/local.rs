@@ -97,16 +97,13 @@ impl LocalDrive {
         // Start the threads after `drive` exists: if one fails to spawn, dropping `drive` stops the
         // others and releases the directory.
         if let Some(init) = opened.committer_init {
-            let crashed = init.replay_bytes > 0;
             let committer = Committer::new(Arc::clone(&drive.shared), init, &drive.limits);
             let for_flusher = Arc::clone(&drive.checkpointer);
             let for_compactor = Arc::clone(&drive.checkpointer);
             drive.start_thread("commit", move || committer.run())?;
             drive.start_thread("flush", move || flusher::run(&for_flusher))?;
-            let review_interval = drive.limits.review_interval;
-            drive.start_thread("compact", move || {
-                compactor::run(&for_compactor, crashed, review_interval)
-            })?;
+            let limits = drive.limits.clone();
+            drive.start_thread("compact", move || compactor::run(&for_compactor, &limits))?;
             if drive.shared.is_standalone() {
                 // The replayed batches lack parity if its write was torn.
                 drop(drive.freeze());

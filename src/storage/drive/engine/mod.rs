@@ -59,6 +59,7 @@ mod stats;
 mod summaries;
 #[cfg(test)]
 mod summary_tests;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod tree;

@@ -107,6 +107,10 @@ pub(super) fn open(
     let (mut manifest, mut damage) = load_manifest(&manifests, &ids, options)?;
     check_damage_policy(&root, options, damage)?;
     let reserve = SpaceReserve::open(&index);
+    if writable && manifest.generation == 0 && damage.is_none() {
+        // A new drive has no orphans.
+        shards.finish_sweep(0);
+    }
     if writable && (manifest.generation == 0 || damage.is_some()) {
         manifest.generation += 1;
         reserve.retry_if_full(|| manifests.write(&manifest, &failpoints).map_err(io))?;
@@ -646,6 +650,14 @@ impl RecoveryState {
         // A key with many new versions is read once.
         to_prune.sort_unstable();
         to_prune.dedup();
+        let uncommitted = shared.shards.load_markers(end.next_batch);
+        if !uncommitted.is_empty() {
+            let (reply_tx, _) = tokio::sync::oneshot::channel();
+            shared.queue.push(super::queue::Job::AddOrphanCandidates(
+                uncommitted,
+                reply_tx,
+            ));
+        }
         if !to_prune.is_empty() {
             shared.queue.push(super::queue::Job::Prune(to_prune));
         }

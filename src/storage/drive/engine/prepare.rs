@@ -104,7 +104,12 @@ impl Committer {
             replaces = self.check_duplicate(&scope, &record)?;
         }
         if inline != Some(NO_SHARD) {
-            self.publish(&record)?;
+            let earlier = self.pending.new_files.len();
+            if let Err(error) = self.publish(&record) {
+                let published = self.pending.new_files.iter().skip(earlier);
+                self.pending.orphan_candidates.extend(published);
+                return Err(error);
+            }
         } else if replaces.is_some() {
             return Ok(());
         }
@@ -272,6 +277,8 @@ impl Committer {
             .max(current);
         // Never overwrite an existing file, even an orphan.
         let generation = shards.find_free_generation(data, last.map_or(0, |last| last + 1))?;
+        self.pending.new_files.push((data, generation));
+        shards.record_publication(self.log.end().next_batch, &self.pending.new_files);
         let published = shards.publish(data, generation)?;
         self.pending.published.push(published);
         if generation > 0 {
@@ -465,24 +472,24 @@ impl Committer {
             self.pending.freed.push(freed);
         }
         let Some(files) = self.referenced_files(removed) else {
-            return;
+            return self.shared.shards.request_sweep();
         };
-        let files: Vec<DataId> = files
-            .into_iter()
-            .filter(|data| !keep.contains(data))
-            .collect();
+        let (kept, files): (Vec<DataId>, Vec<DataId>) =
+            files.into_iter().partition(|data| keep.contains(data));
+        // The record that they are kept for may have been dropped already.
+        self.add_orphan_candidates(&kept);
         if files.is_empty() {
             return;
         }
-        // An unreadable record could refer to any of the files, so leave them to the orphan sweep.
+        // An unreadable record could refer to any of the files, so check them again later.
         let Some(mut referenced) = self.referenced_files(remaining) else {
-            return;
+            return self.add_orphan_candidates(&files);
         };
         let is_multipart =
             |indexed: &IndexedRecord| indexed.value.header.location == DataLocation::Parts;
         if record_key.space() == KeySpace::Parts || removed.iter().any(is_multipart) {
             let Ok(part_files) = self.shared_part_files(record_key) else {
-                return;
+                return self.add_orphan_candidates(&files);
             };
             referenced.extend(part_files);
         }
@@ -528,9 +535,21 @@ impl Committer {
         Ok(files)
     }
 
+    fn add_orphan_candidates(&mut self, files: &[DataId]) {
+        for data in files.iter().copied() {
+            match self.generation(data) {
+                Ok(generation) => self
+                    .pending
+                    .orphan_candidates
+                    .push((data, generation.unwrap_or(0))),
+                Err(_) => self.shared.shards.request_sweep(),
+            }
+        }
+    }
+
     fn schedule_file_removal(&mut self, data: DataId) {
         let Ok(generation) = self.generation(data) else {
-            return;
+            return self.shared.shards.request_sweep();
         };
         // If the batch has no space for the entry, a few bytes leak in the index, which is
         // harmless.
@@ -628,6 +647,10 @@ impl Committer {
             return Err(Error::Corrupt(
                 "records were lost after the rebuild started",
             ));
+        }
+        // Every loss of records leads to a rebuild, and may have left their files behind.
+        if self.shared.health.rebuild_state() == RebuildState::Rebuilding {
+            self.shared.shards.request_sweep();
         }
         entry::put_rebuild_state(&mut self.pending.buffer, rebuild_state);
         self.pending.rebuild_state = Some(rebuild_state);

@@ -14,6 +14,7 @@ use super::scope::RecordScope;
 use super::segment::WritePurpose;
 use crate::api::{Commit, CommitAck, Discard, Error, Fence, MetaWrite};
 use crate::encryption::MAC_LEN;
+use crate::files::ShardFileId;
 use crate::queue_entry::QueueWrite;
 use crate::record_key::RecordKey;
 
@@ -62,6 +63,8 @@ pub(super) enum Job {
     Prune(Vec<RecordScope>),
     /// Like `Prune`, for keys that have been prefetched the given number of times.
     PruneLoaded(Vec<(RecordScope, u8)>, ReplySender<()>),
+    /// Lists shard files that may be orphans.
+    AddOrphanCandidates(Vec<ShardFileId>, ReplySender<()>),
     /// Writes the pending commit watermarks.
     Sync(Force, ReplySender<()>),
     /// Freezes the active memtable.
@@ -113,6 +116,7 @@ impl Job {
             | Self::SetRebuildState(..)
             | Self::Prune(_)
             | Self::PruneLoaded(..)
+            | Self::AddOrphanCandidates(..)
             | Self::Sync(..)
             | Self::Freeze(_) => FENCE_ENTRY_BYTES,
         }
@@ -148,6 +152,7 @@ impl Job {
             | Self::WriteQueue(..)
             | Self::SetRebuildState(..)
             | Self::PruneLoaded(..)
+            | Self::AddOrphanCandidates(..)
             | Self::Sync(..)
             | Self::Freeze(_)
             | Self::Prune(_) => true,
@@ -166,6 +171,7 @@ impl Job {
             | Self::Move(_, reply_tx)
             | Self::SetRebuildState(_, reply_tx)
             | Self::PruneLoaded(_, reply_tx)
+            | Self::AddOrphanCandidates(_, reply_tx)
             | Self::Sync(_, reply_tx)
             | Self::Freeze(reply_tx) => reply_tx.send(Err(error)).is_err(),
             Self::Prune(_) => false,

@@ -12,7 +12,7 @@ use types::DataId;
 use super::read_ahead::ReadPattern;
 
 /// The data ID and generation of a shard file.
-pub(super) type ShardFileId = (DataId, u32);
+pub(crate) type ShardFileId = (DataId, u32);
 
 /// An open shard file whose header has been verified.
 #[derive(Debug)]

@@ -39,7 +39,8 @@ pub(crate) struct ShardFiles {
     identity: Identity,
     // Encrypts the record keys in file headers.
     key: SivKey,
-    directories: RwLock<Directories>,
+    pub(super) directories: RwLock<Directories>,
+    pub(super) sweep_requests: Mutex<u64>,
     open_files: OpenFileCache<ShardFileId, OpenFile>,
     buffers: BufferPool,
     pub(super) syncs: SyncTracker,
@@ -75,6 +76,7 @@ impl ShardFiles {
             buffers: BufferPool::default(),
             syncs: SyncTracker::new(),
             failpoints: Failpoints::default(),
+            sweep_requests: Mutex::default(),
             staged: Mutex::default(),
         })
     }
@@ -307,6 +309,12 @@ impl ShardFiles {
         }
     }
 
+    /// Makes the removals from a fan-out directory durable.
+    pub(crate) fn sync_removals(&self, fan_out: u8) -> Result<(), Error> {
+        let directory = self.open_fan_out(fan_out).map_err(from_errno)?;
+        self.syncs.run(|| rustix::fs::fsync(&directory))
+    }
+
     /// Returns the lowest generation of `data` from `first` on that has no file.
     pub(crate) fn find_free_generation(&self, data: DataId, first: u32) -> Result<u32, Error> {
         let directory = self.sync_handle(data)?.directory;
@@ -329,7 +337,7 @@ impl ShardFiles {
 
     /// Returns the sorted IDs of the files in a fan-out directory, ignoring stray and misplaced
     /// files.
-    pub(super) fn list_fan_out(&self, fan_out: u8) -> Result<Vec<ShardFileId>, Error> {
+    pub(crate) fn list_fan_out(&self, fan_out: u8) -> Result<Vec<ShardFileId>, Error> {
         let directory = self
             .retry_on_fd_limit(|| self.open_fan_out(fan_out))
             .map_err(from_errno)?;
@@ -414,7 +422,7 @@ impl ShardFiles {
         }
     }
 
-    fn open_fan_out(&self, fan_out: u8) -> Result<OwnedFd, Errno> {
+    pub(super) fn open_fan_out(&self, fan_out: u8) -> Result<OwnedFd, Errno> {
         self.directories.read().open_fan_out(fan_out)
     }
 }
@@ -457,7 +465,8 @@ fn check_len(file: &OpenFile) -> Result<(), Error> {
     Ok(())
 }
 
-fn fan_out(data: DataId) -> u8 {
+/// Returns the number of the directory that holds the files of `data`.
+pub(crate) fn fan_out(data: DataId) -> u8 {
     let [first, ..] = data.to_bytes();
     first
 }

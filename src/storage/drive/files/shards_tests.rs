@@ -395,7 +395,7 @@ fn unreadable_frames_are_corrupt() {
 }
 
 #[test]
-fn walk_yields_every_file_and_skips_strays() {
+fn listing_yields_every_file_and_skips_strays() {
     let fixture = Fixture::new();
     for number in [1, 2, 0xff] {
         fixture.publish(number, &content(usize::from(number)));
@@ -412,22 +412,22 @@ fn walk_yields_every_file_and_skips_strays() {
         fs::write(shards.join("02").join(stray), b"stray").unwrap();
     }
     fs::write(fixture.path(0xff), b"damaged").unwrap();
-    let entries: Vec<_> = fixture.files.walk().map(|item| item.unwrap()).collect();
-    let names: Vec<_> = entries
-        .iter()
-        .map(|file| (file.data, file.generation))
-        .collect();
+    let list = || (0..=u8::MAX).map(|fan_out| fixture.files.list_fan_out(fan_out));
+    let names: Vec<_> = list().flat_map(Result::unwrap).collect();
     assert_eq!(
         names,
         [(data(1), 1), (data(2), 1), (data(2), 2), (data(0xff), 1)]
     );
-    let healed = entries[2].header.as_ref().unwrap();
+    let healed = fixture.files.read_info(names[2]).unwrap();
     assert_eq!((&healed.record_key, healed.frames_len), (&test_key(), 6));
     assert!(healed.age < Duration::from_secs(600));
-    assert!(matches!(entries[3].header, Err(Error::Corrupt(_))));
+    assert!(matches!(
+        fixture.files.read_info(names[3]),
+        Err(Error::Corrupt(_))
+    ));
 
     fs::remove_dir(shards.join("aa")).unwrap();
-    let errors = fixture.files.walk().filter(Result::is_err).count();
+    let errors = list().filter(Result::is_err).count();
     assert_eq!(errors, 1, "a missing directory is reported");
 }
 
