@@ -253,7 +253,12 @@ pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, Disc
         check_unambiguous(&dirs)?;
     }
     capacity::check_capacity(&dirs)?;
-    let limits = Limits::shared_by(dirs.len(), descriptors_max(), memory_max());
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let limits = Limits::shared_by(dirs.len(), descriptors_max(), memory_max()).with_read_share(
+        dirs.len(),
+        memory_max(),
+        cores,
+    );
     Ok(DriveDiscovery {
         pools: config.pools.clone(),
         allow_weaker_pool: config.allow_weaker_pool,

@@ -85,9 +85,10 @@ struct Compactor {
 /// Runs until the drive closes.
 pub(super) fn run(checkpointer: &Arc<Checkpointer>, limits: &Limits) {
     let shared = &checkpointer.shared;
-    let mut orphans = OrphanCollector::new(shared, limits.cache_bytes);
+    let mut orphans = OrphanCollector::new(shared, limits.cache_bytes / 2);
     let review_interval = limits.review_interval;
     let mut damage_retried = Instant::now();
+    let memory_warning = parking_lot::Once::new();
     let mut compactor = Compactor::default();
     let mut next_review = Instant::now() + review_interval;
     let mut reviews_left = REVIEWS_AFTER_CHANGE;
@@ -132,6 +133,16 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, limits: &Limits) {
             STAGED_FILE_TTL
         });
         orphans.poll();
+        let bytes = shared.tree().resident_bytes();
+        if bytes > limits.cache_bytes {
+            memory_warning.call_once(|| {
+                tracing::warn!(
+                    bytes,
+                    budget = limits.cache_bytes,
+                    "index filters exceed the drive's memory budget; give the server more memory"
+                );
+            });
+        }
         if damage_retried.elapsed() >= DAMAGED_SEGMENT_RETRY_INTERVAL {
             damage_retried = Instant::now();
             compactor.damaged.clear();

@@ -378,6 +378,8 @@ impl LocalDrive {
                 .map(|segment| segment.live.load(Ordering::Relaxed))
                 .sum(),
             committer_reads: Counters::read(&counters.committer_reads),
+            index_memory: tree.resident_bytes() as u64,
+            index_memory_budget: self.limits.cache_bytes as u64,
             corrupt_reads: Counters::read(&counters.corrupt_reads),
             repairs: self.shared.root.repairs() + self.shared.segments.repairs(),
             timeouts: Counters::read(&counters.timeouts),

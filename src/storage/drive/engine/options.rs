@@ -15,6 +15,12 @@ const UPLOAD_MEMORY_BASE: u64 = 128 << 20;
 const UPLOAD_MEMORY_PER_DRIVE: u64 = 4 << 20;
 /// With ample memory, uploads get a 64th of it, up to this many bytes per drive.
 const UPLOAD_MEMORY_PER_DRIVE_MAX: u64 = 128 << 20;
+/// The indexes get an eighth of the memory above this many bytes.
+const MEMORY_WITHOUT_INDEXES: u64 = 768 << 20;
+/// The read threads of all drives together, per core.
+const READ_THREADS_PER_CORE: usize = 4;
+/// The most read threads of one drive, which fill the command queue of a SATA disk.
+const MAX_READ_THREADS: usize = 32;
 
 /// Timeouts and resource limits of a drive.
 #[derive(Debug, Clone)]
@@ -31,7 +37,7 @@ pub struct Limits {
     pub max_queued_reads: usize,
     /// Number of consecutive timeouts after which the drive is considered hung.
     pub max_timeouts: u32,
-    /// Bytes of index blocks kept in memory.
+    /// Bytes of memory for the index: its filters and block tables, and then cached blocks.
     pub cache_bytes: usize,
     /// Number of index deletions after which a scan page ends. Millions can be adjacent, and
     /// skipping them all would exceed the read timeout.
@@ -71,6 +77,18 @@ impl Limits {
             queued_frame_bytes: per_drive(upload_memory / 4),
             ..defaults
         }
+    }
+
+    /// Raises the index memory and the read threads to the share of one of `drives` drives, in a
+    /// process that may use `memory` bytes and `cores` cores.
+    #[must_use]
+    pub fn with_read_share(mut self, drives: usize, memory: u64, cores: usize) -> Self {
+        let index_memory = memory.saturating_sub(MEMORY_WITHOUT_INDEXES) / 8;
+        let index_memory = usize::try_from(index_memory).unwrap_or(usize::MAX);
+        self.cache_bytes = self.cache_bytes.max(index_memory / drives.max(1));
+        let threads = (READ_THREADS_PER_CORE * cores / drives.max(1)).min(MAX_READ_THREADS);
+        self.read_threads = self.read_threads.max(threads);
+        self
     }
 }
 
@@ -144,6 +162,18 @@ impl Options {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn index_memory_and_read_threads_follow_memory_and_cores() {
+        let share = |drives, memory_mib: u64, cores| {
+            let limits = Limits::default().with_read_share(drives, memory_mib << 20, cores);
+            (limits.cache_bytes >> 20, limits.read_threads)
+        };
+        assert_eq!(share(16, 256, 1), (2, 4));
+        assert_eq!(share(16, 1024, 2), (2, 4));
+        assert_eq!(share(16, 128 << 10, 64), (1018, 16));
+        assert_eq!(share(1, 1024, 64), (32, 32));
+    }
 
     #[test]
     fn divides_process_limits_among_drives() {

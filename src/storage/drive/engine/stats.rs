@@ -39,6 +39,10 @@ pub struct Stats {
     pub log_bytes_live: u64,
     /// Lookups for which the committer had to wait for the disk.
     pub committer_reads: u64,
+    /// Bytes of index filters and block tables in memory.
+    pub index_memory: u64,
+    /// Bytes of memory that these share with the block cache.
+    pub index_memory_budget: u64,
     /// Reads that found damage.
     pub corrupt_reads: u64,
     /// Files and log blocks repaired from the drive's own redundancy.

@@ -59,6 +59,11 @@ impl Tree {
         MergeIter::new(self.tables().cloned(), runs, start, mode)
     }
 
+    /// Returns the size in bytes of the filters and block tables, which always stay in memory.
+    pub(super) fn resident_bytes(&self) -> usize {
+        self.runs.iter().map(|run| run.memory_usage()).sum()
+    }
+
     /// Returns whether every run's Bloom filter excludes `hash`.
     pub(super) fn is_absent_from_runs(&self, hash: FilterHash) -> bool {
         !self.runs.iter().any(|run| run.may_contain(hash))

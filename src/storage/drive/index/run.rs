@@ -322,7 +322,7 @@ impl Run {
         if !matches_meta {
             return Err(Error::Corrupt("index file does not match the manifest"));
         }
-        Ok(Self {
+        let run = Self {
             copies,
             footer,
             key,
@@ -332,7 +332,9 @@ impl Run {
             cache,
             damaged: AtomicBool::new(false),
             blocks_visited: AtomicU64::new(0),
-        })
+        };
+        run.cache.add_run(run.memory_usage());
+        Ok(run)
     }
 
     /// Returns whether a block was found to have no intact copy.
@@ -469,11 +471,8 @@ impl Run {
     }
 
     /// Returns the size in bytes of the in-memory block index and filter.
-    #[cfg(test)]
-    pub(super) fn memory_usage(&self) -> usize {
-        let mut filter = Vec::new();
-        self.filter.write_to(&mut filter);
-        filter.len() + self.index.starts.len() + 16 * self.index.blocks()
+    pub(crate) fn memory_usage(&self) -> usize {
+        self.filter.memory_usage() + self.index.starts.len() + 16 * self.index.blocks()
     }
 
     /// Returns `false` if the run definitely has no entry for the record key.
@@ -553,6 +552,12 @@ impl Run {
         let bytes: Arc<[u8]> = buffer.into();
         self.cache.insert(self.meta.id, block as u64, &bytes);
         Ok(bytes)
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        self.cache.remove_run(self.meta.id, self.memory_usage());
     }
 }
 
