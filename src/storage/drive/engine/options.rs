@@ -1,5 +1,7 @@
 //! Configuration of a local drive.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::entry::RebuildState;
@@ -143,6 +145,8 @@ pub struct Options {
     pub on_damage: DamagePolicy,
     /// Crash test failpoints, shared by all drives of a process.
     pub failpoints: Failpoints,
+    /// Increases with each step of opening, which distinguishes a slow drive from a hung one.
+    pub progress: Arc<AtomicU64>,
 }
 
 impl Options {
@@ -155,7 +159,12 @@ impl Options {
             expected_position: 0,
             on_damage: DamagePolicy::Refuse,
             failpoints: Failpoints::default(),
+            progress: Arc::default(),
         }
+    }
+
+    pub(super) fn record_progress(&self) {
+        self.progress.fetch_add(1, Ordering::Relaxed);
     }
 }
 

@@ -593,3 +593,25 @@ fn format_level_is_stored_with_first_newer_record_and_never_lowered() {
     write(&open_drive(dir.path()), 4, baseline).unwrap();
     assert_eq!(levels(), [Some(next.into()); 2]);
 }
+
+#[test]
+fn opening_reports_progress_for_each_run_and_batch() {
+    let dir = formatted_dir();
+    let open = || {
+        let options = Options::new(secret());
+        let drive = LocalDrive::open(dir.path(), &identity(), &options).unwrap();
+        (
+            drive,
+            options.progress.load(std::sync::atomic::Ordering::Relaxed),
+        )
+    };
+    let (drive, empty_steps) = open();
+    assert_eq!(drive.stats().index_memory, 0);
+    for sequence in 1..=5 {
+        drive.flush();
+        runtime().block_on(put(&drive, "key", sequence, 1));
+    }
+    assert!(drive.stats().index_memory > 0);
+    drop(drive);
+    assert_eq!(open().1, empty_steps + 5);
+}
