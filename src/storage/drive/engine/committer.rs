@@ -427,6 +427,13 @@ impl Committer {
                 self.add_waiter(reply_tx, result);
             }
             Job::Discard(discard, reply_tx) => {
+                if space >= LogSpace::Low && !self.prune_before_discard(&discard.record_key) {
+                    let record_key = Arc::clone(&discard.record_key);
+                    self.shared
+                        .queue
+                        .park(&record_key, Job::Discard(discard, reply_tx));
+                    return self.shared.queue.resume(&record_key);
+                }
                 let result = self.prepare_discard(&discard, space);
                 self.add_waiter(reply_tx, result);
             }

@@ -297,7 +297,9 @@ impl Loader<'_> {
             *seq = header.seq.max(*seq);
         }
         self.load_removal(&scope.record_key, &records, |header| match request {
-            Request::Discard(targets) => targets.contains(&(header.created_seq, header.seq)),
+            Request::Discard(targets) if targets.contains(&(header.created_seq, header.seq)) => {
+                true
+            }
             _ => newest.get(&header.version) != Some(&header.seq),
         })
     }

@@ -181,3 +181,23 @@ fn committer_reads_and_counts_what_was_not_prefetched() {
     reply_rx.blocking_recv().unwrap().unwrap();
     assert!(drive.stats().committer_reads > 0);
 }
+
+#[test]
+fn discarded_tombstone_does_not_uncover_records_that_await_pruning() {
+    let (_dir, drive, _) = cold_drive();
+    // No thread is started for the backlog. The drops need several batches.
+    drive.shared.prune_backlog.lock().is_loading = true;
+    let tombstone = |number| super::disk_full_tests::tombstone(&name(number), 2 * KEYS + number);
+    runtime().block_on(async {
+        commit_all(&drive, (1..=KEYS).map(tombstone)).await;
+        mark_committed(&drive, 3 * KEYS);
+        let discard = |number| drive.discard(discard_of(&tombstone(number)));
+        for (number, reply) in (1..).zip(Vec::from_iter((1..=KEYS).map(discard))) {
+            reply.await.unwrap();
+            assert!(
+                sequences(&drive, &name(number)).await.is_empty(),
+                "{number}"
+            );
+        }
+    });
+}

@@ -389,6 +389,14 @@ impl Committer {
         Ok(())
     }
 
+    /// Performs any deferred prune of a key, because discarding a record first would uncover those
+    /// that it supersedes. Returns `false` if the discard must wait for the next batch.
+    pub(super) fn prune_before_discard(&mut self, record_key: &RecordKey) -> bool {
+        let deferred = self.pending.deferred_prunes.len();
+        self.prune_superseded(&record_key.clone().into());
+        self.pending.deferred_prunes.len() == deferred
+    }
+
     /// Adds the removals that a discard requests.
     pub(super) fn prepare_discard(
         &mut self,
