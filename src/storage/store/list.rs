@@ -180,6 +180,9 @@ struct SetListing<V: ListView> {
     scan: SetScan,
     locator: KeyLocator,
     peeked: Option<MergeItem<V::Item>>,
+    /// Whether `peeked` was taken. It is not loaded again after a page's last entry, because that
+    /// could fetch another page from the drives.
+    is_consumed: bool,
 }
 
 /// Locates the keys that a listing must read individually.
@@ -208,6 +211,7 @@ impl<V: ListView> SetListing<V> {
             scan: SetScan::start_share(set, scan, divisor, is_grouped).await?,
             locator,
             peeked: None,
+            is_consumed: false,
         };
         listing.advance(request).await?;
         Ok(listing)
@@ -248,7 +252,7 @@ impl<V: ListView> SetListing<V> {
                 (Some(_), Some(prefix)) => {
                     let start =
                         prefix_end(RecordKey::prefix(request.bucket, KeySpace::Objects, prefix));
-                    self.scan.seek(&start).await?;
+                    self.scan.seek(&start);
                     self.peeked = Some(MergeItem::Prefix(prefix.to_owned()));
                     return Ok(());
                 }
@@ -333,6 +337,11 @@ impl<'a, V: ListView> MergedListing<'a, V> {
     /// Returns the next key or common prefix, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<MergeItem<V::Item>>, Error> {
         loop {
+            for listing in &mut self.listings {
+                if std::mem::take(&mut listing.is_consumed) {
+                    listing.advance(self.request).await?;
+                }
+            }
             let items = self
                 .listings
                 .iter()
@@ -353,7 +362,7 @@ impl<'a, V: ListView> MergedListing<'a, V> {
                         }
                         (_, item) => item,
                     };
-                    listing.advance(self.request).await?;
+                    listing.is_consumed = true;
                 }
             }
             if merged

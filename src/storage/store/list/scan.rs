@@ -346,7 +346,7 @@ impl SetScan {
     }
 
     /// Advances all cursors to the index key `start`.
-    pub(crate) async fn seek(&mut self, start: &[u8]) -> Result<(), Error> {
+    pub(crate) fn seek(&mut self, start: &[u8]) {
         for cursor in &mut self.cursors {
             while cursor
                 .record_key()
@@ -361,7 +361,6 @@ impl SetScan {
                 }
             }
         }
-        self.refill().await
     }
 
     /// Rescans from `start`, just after the last returned key, on the drives that considered that

@@ -170,7 +170,7 @@ impl<'a> Multipart<'a> {
                 return Ok(Some((key, Some((header, upload_loc, set)))));
             };
             let start = prefix_end(RecordKey::prefix(request.bucket, KeySpace::Uploads, prefix));
-            scan.seek(&start).await?;
+            scan.seek(&start);
             if !request.was_on_earlier_page(prefix) {
                 return Ok(Some((prefix.to_owned(), None)));
             }

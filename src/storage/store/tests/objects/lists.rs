@@ -328,3 +328,16 @@ async fn common_prefixes_on_all_sets_take_two_requests() {
     }
     check_pages(&store, &model, list_request("", Some("/"), 20)).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn full_page_fetches_no_further_page() {
+    for delimiter in [None, Some("/")] {
+        let (store, drives) = store_with_sets(&[0]);
+        let model = put_all(&store, (0..30).map(|number| format!("{number}/k"))).await;
+        check(&store, &model, &list_request("", delimiter, 10)).await;
+        assert_eq!(
+            drives.iter().map(MemoryDrive::scanned_records).max(),
+            Some(11)
+        );
+    }
+}
