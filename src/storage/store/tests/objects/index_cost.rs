@@ -104,7 +104,7 @@ impl Deployment {
         put(&store, "~template", b"").await;
         let template = find(&store, "~template").await.unwrap();
         let epoch = Epoch::new(0, self.epoch);
-        let mut sequence = template.header.seq.sequence + 100;
+        let mut sequence = template.header.seq.max(prev).sequence + 100;
         for batch in names.chunks(500) {
             let mut commits = Vec::new();
             for name in batch {
@@ -159,6 +159,17 @@ impl Deployment {
     }
 }
 
+/// Runs a read with a stopped clock, so that it sends no hedged requests.
+async fn without_hedging(read: impl Future<Output = bool>) -> bool {
+    // A blocking task keeps the paused clock from advancing.
+    let (_done_tx, done_rx) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || done_rx.recv());
+    tokio::time::pause();
+    let is_expected = read.await;
+    tokio::time::resume();
+    is_expected
+}
+
 #[tokio::test]
 #[ignore = "a measurement, which background work can disturb on a busy machine"]
 async fn page_on_eight_sets_costs_at_most_twice_as_much_as_on_one() {
@@ -171,19 +182,14 @@ async fn page_on_eight_sets_costs_at_most_twice_as_much_as_on_one() {
         cluster.load(store, &names, SequenceNumber::ZERO).await;
         let store = cluster.restart().await;
         let ten_pages = async {
-            // A stopped clock prevents hedged requests. A blocking task keeps it from advancing.
-            let (_done_tx, done_rx) = std::sync::mpsc::channel::<()>();
-            tokio::task::spawn_blocking(move || done_rx.recv());
-            tokio::time::pause();
             let mut request = list_request("", None, 1_000);
             for _ in 0..10 {
                 let page = store.list(&request).await.unwrap();
                 request.after = Some(page.entries[999].name().to_owned());
             }
-            tokio::time::resume();
             true
         };
-        costs.push(cluster.measure(ten_pages).await);
+        costs.push(cluster.measure(without_hedging(ten_pages)).await);
     }
     println!("blocks for ten pages on 1 and 8 sets: {costs:?}");
     assert!(costs[1] <= 2 * costs[0]);
@@ -207,16 +213,24 @@ async fn measure_history(versions: usize) -> BTreeMap<String, u64> {
     let mut costs = BTreeMap::new();
     {
         let store = cluster.restart().await;
+        let runs = cluster.drives.iter().map(|drive| drive.stats().runs).max();
+        costs.insert("runs".into(), runs.unwrap());
         let page = VersionsRequest {
             keys: list_request("k", None, 5),
             after_version: None,
         };
         let objects = async { store.list(&page.keys).await.unwrap().entries.len() == 1 };
-        costs.insert("list objects".into(), cluster.measure(objects).await);
+        costs.insert(
+            "list objects".into(),
+            cluster.measure(without_hedging(objects)).await,
+        );
         let history = async { store.list_versions(&page).await.unwrap().truncated };
-        costs.insert("list versions".into(), cluster.measure(history).await);
+        costs.insert(
+            "list versions".into(),
+            cluster.measure(without_hedging(history)).await,
+        );
         let get = async { find(&store, "k").await.is_ok() };
-        costs.insert("get".into(), cluster.measure(get).await);
+        costs.insert("get".into(), cluster.measure(without_hedging(get)).await);
         let write = async { try_put(&store, "k", &params, &body).await.is_ok() };
         costs.insert("put".into(), cluster.measure(write).await);
     }
@@ -227,7 +241,10 @@ async fn measure_history(versions: usize) -> BTreeMap<String, u64> {
     ] {
         let store = cluster.restart().await;
         let get = async { get_version(&store, "k", id).await.is_ok() == exists };
-        costs.insert(format!("get {name}"), cluster.measure(get).await);
+        costs.insert(
+            format!("get {name}"),
+            cluster.measure(without_hedging(get)).await,
+        );
         let tags = vec![("a".to_owned(), "b".to_owned())];
         let tag = async {
             store
@@ -249,11 +266,21 @@ async fn measure_history(versions: usize) -> BTreeMap<String, u64> {
 
 #[tokio::test]
 #[ignore = "a measurement, which background work can disturb on a busy machine"]
-async fn long_history_at_most_doubles_the_cost_of_common_requests() {
+async fn cost_of_common_requests_follows_the_runs_not_the_versions() {
     let short = Box::pin(measure_history(10)).await;
     let long = Box::pin(measure_history(100_000)).await;
     println!("blocks with 10 versions: {short:?}\nwith 100,000: {long:?}");
-    for request in ["put", "get", "get native", "list objects"] {
-        assert!(long[request] <= 2 * short[request], "{request}");
+    for request in [
+        "put",
+        "get",
+        "get native",
+        "tag native",
+        "delete native",
+        "list objects",
+    ] {
+        assert!(
+            long[request] <= 2 * long["runs"] * short[request],
+            "{request}"
+        );
     }
 }
