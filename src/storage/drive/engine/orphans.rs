@@ -108,10 +108,14 @@ pub(super) struct OrphanCollector<'a> {
 impl<'a> OrphanCollector<'a> {
     pub(super) fn new(shared: &'a EngineState, sweep_memory: usize) -> Self {
         let opened = Instant::now();
+        // Startup has just read these blocks, so a drive without candidates can stay idle.
+        let prefix = keys::meta_key(KEY_PREFIX.as_bytes());
+        let iter = shared.tree().iter_from(&prefix);
+        let is_empty = iter.is_ok_and(|mut iter| iter.next_with_prefix(&prefix) == Ok(None));
         Self {
             shared,
             opened,
-            due: Some(opened + CHECK_DELAY),
+            due: (!is_empty).then_some(opened + CHECK_DELAY),
             retry_at: None,
             next_list: Vec::new(),
             page: None,
