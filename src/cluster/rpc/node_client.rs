@@ -5,7 +5,6 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -15,7 +14,6 @@ use proto::codec::decode_position;
 use proto::gossip_client::GossipClient;
 use proto::mux_request::Op;
 use proto::mux_response::Outcome;
-use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -40,12 +38,6 @@ const FAILED_POLLS_MAX: u32 = 2;
 /// Maximum number of queued gossip messages. Further ones are dropped.
 const GOSSIP_QUEUE_LEN: usize = 16;
 
-/// Returns the number of connections to a peer for shard reads, and again for writes. One
-/// connection is encrypted by one core at a time.
-fn shard_channel_count(cores: usize) -> usize {
-    (cores / 8).clamp(1, 4)
-}
-
 /// The client for one peer.
 pub(crate) struct PeerClient {
     pub(crate) address: String,
@@ -62,11 +54,9 @@ pub(crate) struct PeerClient {
     /// Multiplexes small requests over `calls`.
     mux: MuxClient,
     /// For shard reads.
-    pub(crate) reads: Vec<Channel>,
+    pub(crate) reads: Channel,
     /// For shard writes.
-    pub(crate) writes: Vec<Channel>,
-    /// The number of shard writes so far, which selects the next channel.
-    write_count: AtomicUsize,
+    pub(crate) writes: Channel,
     drives: Mutex<Vec<Weak<DriveClient>>>,
     /// Triggers an immediate poll when a drive is added.
     poll_now: Arc<Notify>,
@@ -85,8 +75,6 @@ impl PeerClient {
             };
             Channel::new(target, class)
         };
-        let count = shard_channel_count(Handle::current().metrics().num_workers());
-        let shard_channels = || (0..count).map(|_| channel(TrafficClass::Shards)).collect();
         let node = Arc::new(Self {
             address: address.to_owned(),
             round_trip: Mutex::default(),
@@ -95,28 +83,14 @@ impl PeerClient {
             calls: channel(TrafficClass::Calls),
             gossip: Mutex::default(),
             mux: MuxClient::default(),
-            reads: shard_channels(),
-            writes: shard_channels(),
-            write_count: AtomicUsize::new(0),
+            reads: channel(TrafficClass::Shards),
+            writes: channel(TrafficClass::Shards),
             drives: Mutex::default(),
             poll_now: Arc::default(),
             flush_due: Notify::new(),
         });
         tokio::spawn(poll_loop(Arc::downgrade(&node)));
         node
-    }
-
-    /// Returns the channels for shard reads and writes.
-    pub(crate) fn shard_channels(&self) -> impl Iterator<Item = &Channel> {
-        self.reads.iter().chain(&self.writes)
-    }
-
-    /// Returns the channel for the next shard file.
-    pub(crate) fn next_write_channel(&self) -> &Channel {
-        let index = self.write_count.fetch_add(1, Ordering::Relaxed) % self.writes.len();
-        self.writes
-            .get(index)
-            .expect("the index is below the length")
     }
 
     /// Sends a message on a long-lived stream, which is several times cheaper than one call each.
@@ -220,7 +194,7 @@ impl PeerClient {
         };
         // An offline drive stays offline until the shard channels, which reconnect independently,
         // are up too.
-        let is_usable = self.shard_channels().all(Channel::is_up);
+        let is_usable = self.reads.is_up() && self.writes.is_up();
         *known_digest = response.digest;
         for drive in &drives {
             let is_same_position = |state: &&proto::DriveState| {
@@ -268,7 +242,7 @@ async fn poll_loop(node: Weak<PeerClient>) {
         let Some(node) = node.upgrade() else {
             return;
         };
-        let channels = node.shard_channels().chain([&node.calls]);
+        let channels = [&node.calls, &node.reads, &node.writes];
         let changes = select_all(channels.map(|channel| Box::pin(channel.state_changed())));
         let poll_now = Arc::clone(&node.poll_now);
         let mut interrupted = pin!(async move {
@@ -328,8 +302,7 @@ mod tests {
     use crate::tests::{NODE_1, NODE_2, SEED, TestNode, stallable_proxy, start_node};
 
     type ChannelSelector = fn(&mut PeerClient) -> &mut Channel;
-    const SHARD_CHANNELS: [ChannelSelector; 2] =
-        [|node| &mut node.reads[0], |node| &mut node.writes[0]];
+    const SHARD_CHANNELS: [ChannelSelector; 2] = [|node| &mut node.reads, |node| &mut node.writes];
 
     /// A remote drive whose node is connected on all channels but one.
     struct StalledChannel {
@@ -373,7 +346,7 @@ mod tests {
                 Arc::default(),
             );
             node.monitor_drive(&drive);
-            wait_until(|| node.calls.is_up() && node.shard_channels().any(Channel::is_up)).await;
+            wait_until(|| node.calls.is_up() && (node.reads.is_up() || node.writes.is_up())).await;
             // Let the polls that the setup triggered finish.
             sleep(POLL_INTERVAL).await;
             *node.round_trip.lock() = None;

@@ -69,12 +69,9 @@ impl Backlog {
     async fn describe(&self, listed: KeyVersion) -> Result<Option<DiffEntry>, Error> {
         let (key, header) = listed;
         let parsed = ObjectKey::parse(&key).map_err(|_| Error::Damaged)?;
-        let found = self.store.find_with_markers(
-            self.bucket.id(),
-            &parsed,
-            header.version,
-            store::InlineFrames::Small,
-        );
+        let found = self
+            .store
+            .find_with_markers(self.bucket.id(), &parsed, header.version);
         let Some(found) = crate::link::if_present(found.await)? else {
             return Ok(None);
         };

@@ -100,12 +100,10 @@ impl Link {
         key: &ObjectKey,
         version: VersionId,
     ) -> Result<Option<Arc<StoredVersion>>, store::Error> {
-        let found = self.services.store.find_with_markers(
-            self.bucket,
-            key,
-            version,
-            store::InlineFrames::All,
-        );
+        let found = self
+            .services
+            .store
+            .find_with_markers(self.bucket, key, version);
         Ok(if_present(found.await)?.map(Arc::new))
     }
 

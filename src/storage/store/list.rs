@@ -16,7 +16,6 @@ use types::{BucketId, ObjectKey, RecordHeader, Slot};
 
 use crate::error::Error;
 use crate::list::scan::SetScan;
-use crate::pools::PoolMap;
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
 
@@ -180,9 +179,6 @@ struct SetListing<V: ListView> {
     scan: SetScan,
     locator: KeyLocator,
     peeked: Option<MergeItem<V::Item>>,
-    /// Whether `peeked` was taken. It is not loaded again after a page's last entry, because that
-    /// could fetch another page from the drives.
-    is_consumed: bool,
 }
 
 /// Locates the keys that a listing must read individually.
@@ -191,8 +187,6 @@ pub(crate) struct KeyLocator {
     pub(crate) slot_of: Arc<dyn Fn(&ObjectKey) -> Slot + Send + Sync>,
     /// Returns the source and target sets of a relocating key. `None` if no slot is relocating.
     pub(crate) relocation_sets: Option<Arc<RelocationSetsFn>>,
-    /// Determines each set's share of a page.
-    pub(crate) pools: PoolMap,
 }
 
 pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>; 2]> + Send + Sync;
@@ -200,18 +194,14 @@ pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>
 impl<V: ListView> SetListing<V> {
     async fn start(
         set: &Arc<ErasureSet>,
-        divisor: usize,
         locator: KeyLocator,
         request: &ListRequest,
         list_start: ListStart,
     ) -> Result<Self, Error> {
-        let scan = build_scan(request, list_start, V::SELECTOR);
-        let is_grouped = |key: &str| common_prefix(request, key).is_some();
         let mut listing = Self {
-            scan: SetScan::start_share(set, scan, divisor, is_grouped).await?,
+            scan: SetScan::start(set, build_scan(request, list_start, V::SELECTOR)).await?,
             locator,
             peeked: None,
-            is_consumed: false,
         };
         listing.advance(request).await?;
         Ok(listing)
@@ -252,7 +242,7 @@ impl<V: ListView> SetListing<V> {
                 (Some(_), Some(prefix)) => {
                     let start =
                         prefix_end(RecordKey::prefix(request.bucket, KeySpace::Objects, prefix));
-                    self.scan.seek(&start);
+                    self.scan.seek(&start).await?;
                     self.peeked = Some(MergeItem::Prefix(prefix.to_owned()));
                     return Ok(());
                 }
@@ -320,13 +310,9 @@ impl<'a, V: ListView> MergedListing<'a, V> {
         request: &'a ListRequest,
         list_start: ListStart,
     ) -> Result<Self, Error> {
-        let mut listings = Vec::new();
-        for (set, divisor) in sets.iter().zip(locator.pools.share_divisors(sets)) {
-            let locator = locator.clone();
-            listings.push(SetListing::start(
-                set, divisor, locator, request, list_start,
-            ));
-        }
+        let listings = sets
+            .iter()
+            .map(|set| SetListing::start(set, locator.clone(), request, list_start));
         let listings = join_all(listings).await.into_iter();
         Ok(Self {
             request,
@@ -337,11 +323,6 @@ impl<'a, V: ListView> MergedListing<'a, V> {
     /// Returns the next key or common prefix, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<MergeItem<V::Item>>, Error> {
         loop {
-            for listing in &mut self.listings {
-                if std::mem::take(&mut listing.is_consumed) {
-                    listing.advance(self.request).await?;
-                }
-            }
             let items = self
                 .listings
                 .iter()
@@ -362,7 +343,7 @@ impl<'a, V: ListView> MergedListing<'a, V> {
                         }
                         (_, item) => item,
                     };
-                    listing.is_consumed = true;
+                    listing.advance(self.request).await?;
                 }
             }
             if merged

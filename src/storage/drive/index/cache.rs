@@ -2,17 +2,12 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
 use super::encryption::RunId;
 
 const SHARDS: usize = 8;
-/// Filters and block tables do not shrink the cache below this many bytes.
-const MIN_BLOCK_BYTES: usize = 1 << 20;
-/// More bytes of blocks would only duplicate the page cache.
-const MAX_BLOCK_BYTES: usize = 256 << 20;
 
 type BlockId = (RunId, u64);
 
@@ -20,17 +15,15 @@ type BlockId = (RunId, u64);
 /// hand last passed stays for another round.
 pub(crate) struct BlockCache {
     shards: [Mutex<Shard>; SHARDS],
-    budget: usize,
-    /// Bytes of the filters and block tables of all open runs.
-    resident: AtomicUsize,
 }
 
 #[derive(Default)]
 struct Shard {
+    max_bytes: usize,
     bytes: usize,
     slot_by_id: HashMap<BlockId, usize>,
     slots: Vec<Slot>,
-    hand: usize,
+    harness: usize,
 }
 
 struct Slot {
@@ -40,41 +33,17 @@ struct Slot {
 }
 
 impl BlockCache {
-    /// Creates a cache that shares `budget` bytes with the filters and block tables of its runs.
-    pub(crate) fn new(budget: usize) -> Self {
+    /// Creates a cache for at most `max_bytes` of block data.
+    pub(crate) fn new(max_bytes: usize) -> Self {
+        let shard = || {
+            Mutex::new(Shard {
+                max_bytes: max_bytes / SHARDS,
+                ..Shard::default()
+            })
+        };
         Self {
-            shards: Default::default(),
-            budget,
-            resident: AtomicUsize::new(0),
+            shards: std::array::from_fn(|_| shard()),
         }
-    }
-
-    /// Charges the filter and block table of a run to the budget, and evicts blocks to make space.
-    pub(super) fn add_run(&self, bytes: usize) {
-        self.resident.fetch_add(bytes, Ordering::Relaxed);
-        for shard in &self.shards {
-            shard.lock().shrink_to(self.shard_limit());
-        }
-    }
-
-    /// Reverts [`Self::add_run`], and evicts the run's blocks.
-    pub(super) fn remove_run(&self, run: RunId, bytes: usize) {
-        self.resident.fetch_sub(bytes, Ordering::Relaxed);
-        for shard in &self.shards {
-            let mut shard = shard.lock();
-            for index in (0..shard.slots.len()).rev() {
-                if shard.slots[index].id.0 == run {
-                    shard.remove(index);
-                }
-            }
-        }
-    }
-
-    fn shard_limit(&self) -> usize {
-        let free = self
-            .budget
-            .saturating_sub(self.resident.load(Ordering::Relaxed));
-        free.clamp(MIN_BLOCK_BYTES.min(self.budget), MAX_BLOCK_BYTES) / SHARDS
     }
 
     /// Returns the block if it is cached.
@@ -88,9 +57,7 @@ impl BlockCache {
 
     /// Inserts a verified block, evicting others if necessary.
     pub(super) fn insert(&self, run: RunId, block: u64, bytes: &Arc<[u8]>) {
-        self.shard(block)
-            .lock()
-            .insert((run, block), bytes, self.shard_limit());
+        self.shard(block).lock().insert((run, block), bytes);
     }
 
     fn shard(&self, block: u64) -> &Mutex<Shard> {
@@ -99,11 +66,13 @@ impl BlockCache {
 }
 
 impl Shard {
-    fn insert(&mut self, id: BlockId, block: &Arc<[u8]>, max_bytes: usize) {
-        if block.len() > max_bytes || self.slot_by_id.contains_key(&id) {
+    fn insert(&mut self, id: BlockId, block: &Arc<[u8]>) {
+        if block.len() > self.max_bytes || self.slot_by_id.contains_key(&id) {
             return;
         }
-        self.shrink_to(max_bytes - block.len());
+        while self.bytes + block.len() > self.max_bytes && !self.slots.is_empty() {
+            self.evict_one();
+        }
         self.bytes += block.len();
         self.slot_by_id.insert(id, self.slots.len());
         self.slots.push(Slot {
@@ -113,67 +82,32 @@ impl Shard {
         });
     }
 
-    fn shrink_to(&mut self, max_bytes: usize) {
-        while self.bytes > max_bytes {
-            self.evict_one();
-        }
-    }
-
     fn evict_one(&mut self) {
         loop {
-            self.hand = if self.hand >= self.slots.len() {
+            self.harness = if self.harness >= self.slots.len() {
                 0
             } else {
-                self.hand
+                self.harness
             };
-            let slot = &mut self.slots[self.hand];
+            let slot = &mut self.slots[self.harness];
             if !std::mem::take(&mut slot.referenced) {
                 break;
             }
-            self.hand += 1;
+            self.harness += 1;
         }
-        self.remove(self.hand);
-        self.hand += 1;
-    }
-
-    fn remove(&mut self, index: usize) {
-        let evicted = self.slots.swap_remove(index);
+        let evicted = self.slots.swap_remove(self.harness);
         self.bytes -= evicted.block.len();
         self.slot_by_id.remove(&evicted.id);
-        if let Some(moved) = self.slots.get(index) {
-            self.slot_by_id.insert(moved.id, index);
+        if let Some(moved) = self.slots.get(self.harness) {
+            self.slot_by_id.insert(moved.id, self.harness);
         }
+        self.harness += 1;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn filters_displace_blocks_down_to_minimum() {
-        let cache = BlockCache::new(4 << 20);
-        let block: Arc<[u8]> = vec![0; 16 << 10].into();
-        let fill = || (0..1000).for_each(|number| cache.insert(RunId(1), number, &block));
-        let bytes = || {
-            cache
-                .shards
-                .iter()
-                .map(|shard| shard.lock().bytes)
-                .sum::<usize>()
-        };
-        fill();
-        cache.add_run(1 << 20);
-        assert_eq!(bytes(), 3 << 20);
-        cache.add_run(9 << 20);
-        fill();
-        assert_eq!(bytes(), MIN_BLOCK_BYTES);
-        cache.remove_run(RunId(2), 9 << 20);
-        fill();
-        assert_eq!(bytes(), 3 << 20);
-        cache.remove_run(RunId(1), 1 << 20);
-        assert_eq!(bytes(), 0);
-    }
 
     #[test]
     fn respects_size_limit_and_keeps_referenced_blocks() {

@@ -12,8 +12,7 @@ use types::{
 use super::{Fault, MemoryDrive};
 use crate::api::{
     Commit, CommitAck, CommitWatermark, Drive, DriveFuture, DriveRecords, Error, Fence, Identity,
-    InlineFrames, MetaWrite, Record, RecordsRequest, ShardRead, Status, VersionSelector,
-    WatermarkUpdate,
+    MetaWrite, Record, RecordsRequest, ShardRead, Status, VersionSelector, WatermarkUpdate,
 };
 use crate::record_key::RecordKey;
 
@@ -90,7 +89,6 @@ fn read(drive: &MemoryDrive) -> DriveFuture<DriveRecords> {
         slot: Slot::new(1),
         record_key: test_key(),
         selector: VersionSelector::All,
-        frames: InlineFrames::All,
     })
 }
 

@@ -222,7 +222,6 @@ impl Store {
         KeyLocator {
             slot_of: Arc::new(move |key| placement::locate(deployment, bucket, key).slot),
             relocation_sets,
-            pools: self.pools.snapshot(),
         }
     }
 
