@@ -305,8 +305,9 @@ class Extent:
 
     def frames(self):
         """The stripe and the shard's length of every frame, in order."""
-        for stripe, offset in enumerate(range(0, self.size, 1 << 20)):
-            yield stripe, -(-min(1 << 20, self.size - offset) // self.k)
+        block = self.size if self.location == INLINE else 1 << 20
+        for stripe, offset in enumerate(range(0, self.size, block)):
+            yield stripe, -(-min(block, self.size - offset) // self.k)
 
     def check(self, deployment, position, frames):
         """Returns whether `frames` are valid for the drive at `position`."""

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from harness import BINARY, CLOCK_ENV, KIB, MIB, PASSWORD, USER, assert_equal, body, wait_until
 
-SIZES = [0, 100, 9 * KIB, 130 * KIB, MIB + 1]
+SIZES = [0, 100, 9 * KIB, 130 * KIB, MIB + KIB]
 
 
 def fill(s3, bucket, count=60):

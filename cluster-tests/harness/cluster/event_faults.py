@@ -18,7 +18,7 @@ from harness.s3 import versioned_bucket
 WRITERS, KEYS_PER_WRITER = 8, 3
 # The pause between the requests of one writer. It leaves CPU time for healing on a small machine.
 PAUSE_SECONDS = 0.15
-SIZES = [100] * 7 + [9 * KIB] * 2 + [200 * KIB]
+SIZES = [100] * 7 + [9 * KIB] * 2 + [1025 * KIB]
 # Changes that must be acknowledged before each kill, while the node is down, and after its return.
 CHANGES_PER_PHASE = 30
 WIPE_EVERY = 4

@@ -20,7 +20,7 @@ from harness import KIB, MIB, NO_RETRIES
 from harness.cluster.history import INDETERMINATE_END, Event, assert_linearizable
 
 KEYS, THREADS = 12, 8
-SIZES = [64] * 6 + [9 * KIB] * 10 + [150 * KIB] * 3 + [MIB + 1]
+SIZES = [64] * 6 + [9 * KIB] * 10 + [150 * KIB] * 3 + [MIB + KIB]
 PAUSE_SECONDS = 0.01
 # The relative frequency of each kind of request.
 REQUEST_WEIGHTS = {"put": 30, "create": 12, "delete": 12, "read": 30, "head": 10, "list": 4, "page": 2}

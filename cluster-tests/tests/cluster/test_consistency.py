@@ -86,7 +86,7 @@ def test_multipart_upload_spans_nodes(lab):
 def test_versions_are_the_same_on_all_nodes(lab):
     bucket, s3 = lab.nodes[0].bucket(), cycle_clients(lab)
     next(s3).put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
-    bodies = [body(f"version {number}", size) for number, size in enumerate([10, 200 * KIB, 0, MIB + 1])]
+    bodies = [body(f"version {number}", size) for number, size in enumerate([10, 200 * KIB, 0, MIB + KIB])]
     versions = [next(s3).put_object(Bucket=bucket, Key="k", Body=data)["VersionId"] for data in bodies]
     marker = next(s3).delete_object(Bucket=bucket, Key="k")["VersionId"]
     for node in lab.nodes:

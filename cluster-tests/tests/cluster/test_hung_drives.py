@@ -73,7 +73,7 @@ def longest_stall(acknowledged, since):
 @pytest.mark.min_nodes(3)
 def test_recently_read_objects_are_readable_while_disks_hang(plan):
     with plan.lab() as lab, pausable_disks(lab.nodes[1]) as disks:
-        node, objects = lab.start().nodes[1], {key: body(key, 300 * KIB) for key in "abcdefgh"}
+        node, objects = lab.start().nodes[1], {key: body(key, 1025 * KIB) for key in "abcdefgh"}
         s3, bucket = node.client(**{**SHORT_TIMEOUTS, "read_timeout": 30}), node.bucket()
 
         def read(key):
@@ -100,7 +100,7 @@ def test_objects_written_during_a_hang_do_not_depend_on_a_stopping_node(plan):
     """
     with plan.lab() as lab, pausable_disks(lab.nodes[1]) as disks, ThreadPoolExecutor(1) as pool:
         lab.start().wait_healed()
-        front, leaving, data, keys = lab.nodes[0], lab.nodes[2], body("fragile", 300 * KIB), []
+        front, leaving, data, keys = lab.nodes[0], lab.nodes[2], body("fragile", 1025 * KIB), []
         s3, bucket = front.client(), front.bucket()
 
         def put():

@@ -20,7 +20,8 @@ WRITERS = 64
 # Objects of up to 8 KiB get more parity, and need fewer drives.
 TINY_SIZE = 2 * KIB
 INLINE_SIZE = 9 * KIB
-SHARDED_SIZE = 200 * KIB
+SHARDED_SIZE = 1025 * KIB
+LARGE_INLINE_SIZE = 200 * KIB
 WIPE_EVERY = 10
 # How long requests may return 503 while leases move on an overloaded machine.
 FAILOVER_SECONDS = 60
@@ -73,7 +74,7 @@ class Workload:
         while not stop.is_set():
             sequence += 1
             key = f"fixed-{number}" if number % 4 else f"new-{self.round}-{number}-{sequence}"
-            data = os.urandom(self.rng.choice([SHARDED_SIZE] + [TINY_SIZE] * 3 + [INLINE_SIZE] * 6))
+            data = os.urandom(self.rng.choice([SHARDED_SIZE, LARGE_INLINE_SIZE] + [TINY_SIZE] * 3 + [INLINE_SIZE] * 6))
             self.allowed.setdefault(key, [None]).append(md5(data))
             status, _ = self.send(node, "PUT", key, data)
             self.outcomes.append(status)

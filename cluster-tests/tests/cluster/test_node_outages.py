@@ -295,7 +295,7 @@ def lost_objects(lab, count):
     lab.wait_healed()
     bucket, keys, others = lab.nodes[0].bucket(), [f"k{number}" for number in range(count)], set(shard_files(*drives))
     for key in keys:
-        s3.put_object(Bucket=bucket, Key=key, Body=body(key, MIB))
+        s3.put_object(Bucket=bucket, Key=key, Body=body(key, MIB + 1024))
     lab.wait_healed()
     for path in set(shard_files(*drives)) - others:
         with open(path, "r+b") as file:

@@ -100,3 +100,18 @@ def test_each_storage_class_has_its_parity_on_the_drives():
             }
             for key, want in expected.items():
                 assert_equal(found.get(key), want, f"{key} on {drive.path}")
+
+
+def test_wide_set_stores_objects_of_one_mib_inline():
+    data = body("wide", MIB)
+    with Server(drives=12) as server:
+        s3, bucket = server.client(), server.bucket()
+        for key, params in {"default": {}, "encrypted": {"ServerSideEncryption": "AES256"}}.items():
+            s3.put_object(Bucket=bucket, Key=key, Body=data, **params)
+            s3.put_object_tagging(Bucket=bucket, Key=key, Tagging={"TagSet": [{"Key": "a", "Value": "b"}]})
+            assert s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data
+            assert s3.get_object(Bucket=bucket, Key=key, Range="bytes=-70000")["Body"].read() == data[-70000:]
+        server.stop()
+        for drive in open_drives(server):
+            found = {(record.location, drive.has_shards(record)) for record in drive.records.values()}
+            assert_equal(found, {(census.INLINE, True)}, "location and validity of the shards")

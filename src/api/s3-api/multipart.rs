@@ -441,7 +441,7 @@ async fn sse_of_completed(
     let written = written?;
     let found = handler
         .store
-        .find(object.bucket, object.key, Some(written.version))
+        .find_metadata(object.bucket, object.key, Some(written.version))
         .await
         .ok();
     let found = found.filter(|found| found.metadata.checksums == written.checksums)?;

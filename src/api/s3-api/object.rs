@@ -25,8 +25,8 @@ use s3_types::{
     S3Error, WriteConditions,
 };
 use store::{
-    DeleteParams, EtagPattern, Extent, ObjectMetadata, Preconditions, PutParams, StoredVersion,
-    Versioning,
+    DeleteParams, EtagPattern, Extent, InlineFrames, ObjectMetadata, Preconditions, PutParams,
+    StoredVersion, Versioning,
 };
 use types::{
     BucketName, ByteRange, Etag, ObjectKey, RangeSpec, SequenceNumber, Timestamp, VersionId,
@@ -271,6 +271,17 @@ pub(crate) async fn find(
     target: VersionTarget<'_>,
     method: &'static str,
 ) -> Result<(StoredVersion, bool), S3Error> {
+    find_with_frames(handler, req, target, method, InlineFrames::Small).await
+}
+
+/// Like [`find`], for a caller that may read the data.
+pub(crate) async fn find_with_frames(
+    handler: &S3Handler,
+    req: &S3Request,
+    target: VersionTarget<'_>,
+    method: &'static str,
+    frames: InlineFrames,
+) -> Result<(StoredVersion, bool), S3Error> {
     let (mut found, versioned) = find_stored(
         handler,
         req,
@@ -278,6 +289,7 @@ pub(crate) async fn find(
         target.key,
         target.version,
         method,
+        frames,
     )
     .await?;
     let bucket = req.bucket(target.bucket)?.id();
@@ -293,10 +305,15 @@ async fn find_stored(
     key: &ObjectKey,
     version: Option<VersionId>,
     method: &'static str,
+    frames: InlineFrames,
 ) -> Result<(StoredVersion, bool), S3Error> {
     let bucket = req.bucket(bucket)?;
     let versioned = bucket.versioning != cluster_state::Versioning::Off;
-    match handler.store.find(bucket.id(), key, version).await {
+    match handler
+        .store
+        .find_with_frames(bucket.id(), key, version, frames)
+        .await
+    {
         Ok(found) => {
             req.recheck_version(version, &found)?;
             Ok((found, versioned))
@@ -409,8 +426,14 @@ async fn plan_read(
     method: &'static str,
 ) -> Result<ReadPlan, S3Error> {
     check_overrides(op, req)?;
-    let (mut found, versioned) =
-        find_stored(handler, req, &op.bucket, &op.key, op.version, method).await?;
+    let frames = match method {
+        "HEAD" => InlineFrames::Small,
+        _ => InlineFrames::All,
+    };
+    let (mut found, versioned) = find_stored(
+        handler, req, &op.bucket, &op.key, op.version, method, frames,
+    )
+    .await?;
     let bucket = req.state.buckets.get(op.bucket.as_str());
     // The receipt of a null version covers its stored ETag.
     let replication = status_of(bucket, &op.key, &found);

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFactory, DriveFuture, DriveRecords, Error, Fault,
-    Fence, HealWatermarks, Identity, MemoryDrive, MetaWrite, QueueEntry, QueuePage, QueueRead,
-    QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager,
-    Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
+    Fence, HealWatermarks, Identity, InlineFrames, MemoryDrive, MetaWrite, QueueEntry, QueuePage,
+    QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader,
+    ShardStager, Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
 };
 use tokio::time::sleep;
 use types::{BucketId, DataId, DeploymentId, DriveId, Epoch, ObjectKey, Slot};
@@ -40,6 +40,7 @@ fn records_request() -> RecordsRequest {
         slot: Slot::new(1),
         record_key: Arc::new(RecordKey::object(BucketId::from_u64(1), &key)),
         selector: VersionSelector::All,
+        frames: InlineFrames::All,
     }
 }
 
@@ -151,6 +152,15 @@ impl DriveFactory for RemoteDriveFactory {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remote_drive_passes_conformance_suite() {
+    check_conformance().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 24)]
+async fn remote_drive_passes_conformance_suite_with_several_shard_connections() {
+    check_conformance().await;
+}
+
+async fn check_conformance() {
     let node = start_node(&SEED).await;
     let peers = connect_peers(&SEED, &node.address);
     let memory_drives = Vec::new();

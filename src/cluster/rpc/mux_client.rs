@@ -43,7 +43,7 @@ impl Drop for MuxClient {
 
 impl MuxClient {
     /// Returns the current session or starts a new one, which fails at once if a channel is down.
-    pub(crate) fn session(&self, calls: &Channel, reads: &Channel) -> Arc<MuxSession> {
+    pub(crate) fn session(&self, calls: &Channel, reads: &[Channel]) -> Arc<MuxSession> {
         let mut current = self.0.lock();
         if let Some(current) = current.as_ref().filter(|current| !current.has_ended()) {
             return Arc::clone(current);
@@ -51,7 +51,7 @@ impl MuxClient {
         let new = Arc::new(MuxSession::default());
         tokio::spawn(run_session(
             calls.client(),
-            reads.connection(),
+            reads.iter().map(Channel::connection).collect(),
             Arc::clone(&new),
         ));
         *current = Some(Arc::clone(&new));
@@ -194,22 +194,28 @@ impl MuxSession {
 
 async fn run_session(
     calls: impl Future<Output = Result<Client, NotSent>>,
-    reads: impl Future<Output = Result<Connection, NotSent>>,
+    reads: Vec<impl Future<Output = Result<Connection, NotSent>>>,
     session: Arc<MuxSession>,
 ) {
     let exchange = async {
-        let reads = reads.await.map_err(not_sent_status)?;
-        let open_request = stream::iter([proto::Empty {}]);
-        let mut frames =
-            bulk::call::<_, proto::MuxResponse>(reads, bulk::READ_PATH, open_request).await?;
+        let mut frame_streams = Vec::new();
+        let mut frame_stream_ids = Vec::new();
+        for reads in reads {
+            let reads = reads.await.map_err(not_sent_status)?;
+            let open_request = stream::iter([proto::Empty {}]);
+            let mut frames =
+                bulk::call::<_, proto::MuxResponse>(reads, bulk::READ_PATH, open_request).await?;
+            frame_stream_ids.push(frames.next().await?.map_or(0, |first| first.id));
+            frame_streams.push(frames);
+        }
         let requests = RequestStream {
             session: Arc::clone(&session),
-            frame_stream_id: frames.next().await?.map_or(0, |first| first.id),
+            frame_stream_ids,
         };
         let mut calls = calls.await.map_err(not_sent_status)?;
         let mut responses = calls.batch(requests).await?.into_inner();
         // Read the streams in separate tasks, so that frames do not delay small responses. The
-        // session ends when either stream does.
+        // session ends when any stream does.
         let mut receivers = JoinSet::new();
         let receiver = Arc::clone(&session);
         receivers.spawn(async move {
@@ -218,13 +224,15 @@ async fn run_session(
             }
             Ok(())
         });
-        let receiver = Arc::clone(&session);
-        receivers.spawn(async move {
-            while let Some(response) = frames.next().await? {
-                receiver.dispatch_responses([response]);
-            }
-            Ok(())
-        });
+        for mut frames in frame_streams {
+            let receiver = Arc::clone(&session);
+            receivers.spawn(async move {
+                while let Some(response) = frames.next().await? {
+                    receiver.dispatch_responses([response]);
+                }
+                Ok(())
+            });
+        }
         let ended = receivers.join_next().await.and_then(Result::ok);
         ended.unwrap_or_else(|| Err(Status::cancelled("the response reader task stopped")))
     };
@@ -248,8 +256,8 @@ pub(crate) fn take_batch<M: Message>(queue: &mut Vec<M>) -> Vec<M> {
 /// The outgoing request batches of a session.
 struct RequestStream {
     session: Arc<MuxSession>,
-    /// The ID of the session's frame stream. Zero once it has been sent.
-    frame_stream_id: u64,
+    /// The IDs of the session's frame streams that have not been sent. Each batch carries one.
+    frame_stream_ids: Vec<u64>,
 }
 
 impl Stream for RequestStream {
@@ -270,7 +278,7 @@ impl Stream for RequestStream {
         }
         let requests = take_batch(&mut state.queue);
         drop(state);
-        let frame_stream_id = std::mem::take(&mut self.frame_stream_id);
+        let frame_stream_id = self.frame_stream_ids.pop().unwrap_or(0);
         Poll::Ready(Some(proto::RequestBatch {
             requests,
             frame_stream_id,

@@ -7,8 +7,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use drive::{
-    Commit, Discard, Drive, Error, QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest,
-    Status,
+    Commit, Discard, Drive, Error, InlineFrames, QueueRead, QueueScan, QueueWrite, RecordKey,
+    RecordsRequest, Status,
 };
 use futures_util::Stream;
 use futures_util::stream::FuturesUnordered;
@@ -326,6 +326,11 @@ async fn read_records(server: &RpcServer, request: proto::RecordsRequest) -> OpR
             .slot,
         record_key: parse_record_key(&request.record_key)?,
         selector: codec::decode_selector(request.selector).ok_or_else(malformed_request)?,
+        frames: if request.omit_large_frames {
+            InlineFrames::Small
+        } else {
+            InlineFrames::All
+        },
     });
     let records = records.await.map_err(|error| error_to_status(&error))?;
     target.check()?;

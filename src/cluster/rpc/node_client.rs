@@ -5,6 +5,7 @@
 
 use std::convert::Infallible;
 use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use proto::codec::decode_position;
 use proto::gossip_client::GossipClient;
 use proto::mux_request::Op;
 use proto::mux_response::Outcome;
+use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -38,6 +40,12 @@ const FAILED_POLLS_MAX: u32 = 2;
 /// Maximum number of queued gossip messages. Further ones are dropped.
 const GOSSIP_QUEUE_LEN: usize = 16;
 
+/// Returns the number of connections to a peer for shard reads, and again for writes. One
+/// connection is encrypted by one core at a time.
+fn shard_channel_count(cores: usize) -> usize {
+    (cores / 8).clamp(1, 4)
+}
+
 /// The client for one peer.
 pub(crate) struct PeerClient {
     pub(crate) address: String,
@@ -54,9 +62,11 @@ pub(crate) struct PeerClient {
     /// Multiplexes small requests over `calls`.
     mux: MuxClient,
     /// For shard reads.
-    pub(crate) reads: Channel,
+    pub(crate) reads: Vec<Channel>,
     /// For shard writes.
-    pub(crate) writes: Channel,
+    pub(crate) writes: Vec<Channel>,
+    /// The number of shard writes so far, which selects the next channel.
+    write_count: AtomicUsize,
     drives: Mutex<Vec<Weak<DriveClient>>>,
     /// Triggers an immediate poll when a drive is added.
     poll_now: Arc<Notify>,
@@ -75,6 +85,8 @@ impl PeerClient {
             };
             Channel::new(target, class)
         };
+        let count = shard_channel_count(Handle::current().metrics().num_workers());
+        let shard_channels = || (0..count).map(|_| channel(TrafficClass::Shards)).collect();
         let node = Arc::new(Self {
             address: address.to_owned(),
             round_trip: Mutex::default(),
@@ -83,14 +95,28 @@ impl PeerClient {
             calls: channel(TrafficClass::Calls),
             gossip: Mutex::default(),
             mux: MuxClient::default(),
-            reads: channel(TrafficClass::Shards),
-            writes: channel(TrafficClass::Shards),
+            reads: shard_channels(),
+            writes: shard_channels(),
+            write_count: AtomicUsize::new(0),
             drives: Mutex::default(),
             poll_now: Arc::default(),
             flush_due: Notify::new(),
         });
         tokio::spawn(poll_loop(Arc::downgrade(&node)));
         node
+    }
+
+    /// Returns the channels for shard reads and writes.
+    pub(crate) fn shard_channels(&self) -> impl Iterator<Item = &Channel> {
+        self.reads.iter().chain(&self.writes)
+    }
+
+    /// Returns the channel for the next shard file.
+    pub(crate) fn next_write_channel(&self) -> &Channel {
+        let index = self.write_count.fetch_add(1, Ordering::Relaxed) % self.writes.len();
+        self.writes
+            .get(index)
+            .expect("the index is below the length")
     }
 
     /// Sends a message on a long-lived stream, which is several times cheaper than one call each.
@@ -194,7 +220,7 @@ impl PeerClient {
         };
         // An offline drive stays offline until the shard channels, which reconnect independently,
         // are up too.
-        let is_usable = self.reads.is_up() && self.writes.is_up();
+        let is_usable = self.shard_channels().all(Channel::is_up);
         *known_digest = response.digest;
         for drive in &drives {
             let is_same_position = |state: &&proto::DriveState| {
@@ -242,7 +268,7 @@ async fn poll_loop(node: Weak<PeerClient>) {
         let Some(node) = node.upgrade() else {
             return;
         };
-        let channels = [&node.calls, &node.reads, &node.writes];
+        let channels = node.shard_channels().chain([&node.calls]);
         let changes = select_all(channels.map(|channel| Box::pin(channel.state_changed())));
         let poll_now = Arc::clone(&node.poll_now);
         let mut interrupted = pin!(async move {
@@ -302,7 +328,8 @@ mod tests {
     use crate::tests::{NODE_1, NODE_2, SEED, TestNode, stallable_proxy, start_node};
 
     type ChannelSelector = fn(&mut PeerClient) -> &mut Channel;
-    const SHARD_CHANNELS: [ChannelSelector; 2] = [|node| &mut node.reads, |node| &mut node.writes];
+    const SHARD_CHANNELS: [ChannelSelector; 2] =
+        [|node| &mut node.reads[0], |node| &mut node.writes[0]];
 
     /// A remote drive whose node is connected on all channels but one.
     struct StalledChannel {
@@ -346,7 +373,7 @@ mod tests {
                 Arc::default(),
             );
             node.monitor_drive(&drive);
-            wait_until(|| node.calls.is_up() && (node.reads.is_up() || node.writes.is_up())).await;
+            wait_until(|| node.calls.is_up() && node.shard_channels().any(Channel::is_up)).await;
             // Let the polls that the setup triggered finish.
             sleep(POLL_INTERVAL).await;
             *node.round_trip.lock() = None;

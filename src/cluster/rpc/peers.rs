@@ -219,7 +219,7 @@ impl Peers {
     pub fn traffic(&self) -> Traffic {
         let nodes = self.nodes.values();
         let channels =
-            nodes.flat_map(|peer| [&peer.control, &peer.calls, &peer.reads, &peer.writes]);
+            nodes.flat_map(|peer| peer.shard_channels().chain([&peer.control, &peer.calls]));
         channels.map(|channel| channel.traffic.read()).sum()
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, HealWatermarks, Identity,
-    MetaWrite, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest,
-    Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
+    InlineFrames, MetaWrite, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey,
+    RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
 };
 use parking_lot::Mutex;
 use proto::mux_request::Op;
@@ -221,6 +221,7 @@ impl DriveClient {
             slot: request.slot.number().into(),
             record_key: codec::encode_record_key(&request.record_key),
             selector: Some(request.selector.into()),
+            omit_large_frames: request.frames == InlineFrames::Small,
         }));
         let mut records = DriveRecords::new();
         for page in pages.await? {

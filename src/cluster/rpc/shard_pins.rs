@@ -1,6 +1,6 @@
 //! Serves shard reads to another node, and pins the files while it reads them.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use drive::{Error, ShardRead, ShardReader};
@@ -18,7 +18,7 @@ use crate::mux_server::{TargetDrive, malformed_request};
 use crate::reader::READ_LEN_MAX;
 use crate::server::RpcServer;
 
-/// Limit on the running reads of a session, and separately on its queued ones.
+/// Limit on the running reads of a stream, and separately on its queued ones.
 const READS_MAX: usize = 1024;
 
 /// A shard read with the ID of its request.
@@ -83,13 +83,15 @@ impl FrameStreams {
 #[derive(Default)]
 pub(crate) struct ShardPins {
     readers: HashMap<u64, Result<Arc<dyn ShardReader>, GrpcStatus>>,
-    reads: Option<mpsc::Sender<QueuedRead>>,
+    /// The frame streams, which take turns.
+    reads: VecDeque<mpsc::Sender<QueuedRead>>,
 }
 
 impl ShardPins {
-    /// Selects the stream on which read responses are sent.
+    /// Adds a stream on which read responses are sent.
     pub(crate) fn attach_stream(&mut self, server: &RpcServer, from: NodeId, stream_id: u64) {
-        self.reads = server.frame_streams.claim(from, stream_id);
+        self.reads
+            .extend(server.frame_streams.claim(from, stream_id));
     }
 
     /// Pins shard files. A failure is stored and returned by later reads.
@@ -109,7 +111,7 @@ impl ShardPins {
     }
 
     /// Queues a read of a pinned file.
-    pub(crate) fn read(&self, id: u64, read: proto::ReadRequest) -> Result<(), GrpcStatus> {
+    pub(crate) fn read(&mut self, id: u64, read: proto::ReadRequest) -> Result<(), GrpcStatus> {
         let reader = self
             .readers
             .get(&read.pin_id)
@@ -127,7 +129,8 @@ impl ShardPins {
                 direct: read.direct,
             },
         };
-        let reads = self.reads.as_ref().ok_or_else(malformed_request)?;
+        self.reads.rotate_left(self.reads.len().min(1));
+        let reads = self.reads.front().ok_or_else(malformed_request)?;
         let busy = |_| error_to_status(&Error::Offline("too many queued shard reads".into()));
         reads.try_send(read).map_err(busy)
     }

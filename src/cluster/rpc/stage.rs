@@ -52,7 +52,12 @@ impl RemoteStage {
             record_key: codec::encode_record_key(record_key),
         });
         let unsent = |unsent: NotSent| Error::Offline(unsent.0);
-        let connection = drive.node.writes.connection().await.map_err(unsent)?;
+        let connection = drive
+            .node
+            .next_write_channel()
+            .connection()
+            .await
+            .map_err(unsent)?;
         let (steps, requests) = mpsc::channel(QUEUE_LEN);
         let task = tokio::spawn(async move {
             let staged = async {

@@ -319,6 +319,9 @@ impl LocalNode {
                 timeouts: stats.timeouts,
                 errors: stats.corrupt_reads + stats.timeouts + handle.reattachments(),
                 batches: stats.batches,
+                committer_reads: stats.committer_reads,
+                index_memory: stats.index_memory,
+                index_memory_budget: stats.index_memory_budget,
                 repairs: stats.repairs,
                 reattachments: handle.reattachments(),
             }

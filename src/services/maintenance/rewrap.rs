@@ -332,7 +332,7 @@ impl Rewrapper {
         let key = ObjectKey::parse(key).map_err(store::Error::from)?;
         let (header, metadata) = match item {
             RewrapItem::Version(version) => {
-                let found = store.find(bucket, &key, Some(version)).await?;
+                let found = store.find_metadata(bucket, &key, Some(version)).await?;
                 (found.header, found.metadata)
             }
             RewrapItem::Upload(id) => {

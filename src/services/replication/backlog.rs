@@ -69,9 +69,12 @@ impl Backlog {
     async fn describe(&self, listed: KeyVersion) -> Result<Option<DiffEntry>, Error> {
         let (key, header) = listed;
         let parsed = ObjectKey::parse(&key).map_err(|_| Error::Damaged)?;
-        let found = self
-            .store
-            .find_with_markers(self.bucket.id(), &parsed, header.version);
+        let found = self.store.find_with_markers(
+            self.bucket.id(),
+            &parsed,
+            header.version,
+            store::InlineFrames::Small,
+        );
         let Some(found) = crate::link::if_present(found.await)? else {
             return Ok(None);
         };

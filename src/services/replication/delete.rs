@@ -57,7 +57,7 @@ impl Link {
     ) -> Result<(), Failure> {
         let store = &self.services.store;
         let key = entry.key.as_str();
-        match store.find(self.bucket, &entry.key, None).await {
+        match store.find_metadata(self.bucket, &entry.key, None).await {
             Err(store::Error::NoSuchKey) => {}
             Ok(_) | Err(store::Error::DeleteMarker { .. }) => return Ok(()),
             Err(error) => return Err(error.into()),

@@ -100,10 +100,12 @@ impl Link {
         key: &ObjectKey,
         version: VersionId,
     ) -> Result<Option<Arc<StoredVersion>>, store::Error> {
-        let found = self
-            .services
-            .store
-            .find_with_markers(self.bucket, key, version);
+        let found = self.services.store.find_with_markers(
+            self.bucket,
+            key,
+            version,
+            store::InlineFrames::All,
+        );
         Ok(if_present(found.await)?.map(Arc::new))
     }
 

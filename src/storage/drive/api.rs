@@ -195,6 +195,25 @@ pub(crate) fn likely_result<'a>(headers: impl Iterator<Item = &'a RecordHeader>)
 /// history can be arbitrarily long.
 pub(crate) const INLINE_BYTES_BUDGET: usize = 256 << 10;
 
+/// The longest frame that [`InlineFrames::Small`] includes: 16 KiB and a checksum.
+const SMALL_FRAME_LEN_MAX: u64 = (16 << 10) + 32;
+
+/// Selects the inline frames that a drive reads and returns with the records.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum InlineFrames {
+    /// Frames of any size.
+    All,
+    /// Only frames that add little to the cost of a read, including [`NO_SHARD`].
+    Small,
+}
+
+impl InlineFrames {
+    /// Returns whether a frame of `len` bytes is selected.
+    pub(crate) fn includes(self, len: u64) -> bool {
+        self == Self::All || len <= SMALL_FRAME_LEN_MAX
+    }
+}
+
 /// A request for the records of one key. With a fence, this is a fenced read.
 #[derive(Debug, Clone)]
 pub struct RecordsRequest {
@@ -207,6 +226,8 @@ pub struct RecordsRequest {
     pub record_key: Arc<RecordKey>,
     /// Which records to return.
     pub selector: VersionSelector,
+    /// Which of their inline frames to return.
+    pub frames: InlineFrames,
 }
 
 /// One drive's copy of a record.
@@ -222,8 +243,8 @@ pub struct DriveRecord {
     /// record selected by `VersionSelector::Exact` or `VersionSelector::All`. With `All`, a damaged
     /// record is returned with its header only. With other selectors it fails the request.
     pub record: Option<Arc<Record>>,
-    /// The frame of an inline object, which the caller must verify. Present with `record`, except
-    /// that a long history includes frames for its first records only.
+    /// The frame of an inline object, which the caller must verify. Present with `record` if the
+    /// request selects it, except that a long history includes frames for its first records only.
     pub inline: Option<Bytes>,
 }
 

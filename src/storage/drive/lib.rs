@@ -51,9 +51,9 @@ mod usage;
 
 pub use api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveFuture, DriveRecord, DriveRecords,
-    Error, Fence, Identity, MetaWrite, NO_SHARD, Record, RecordsRequest, Scan, ScanPage,
-    ScanRecord, ShardRead, ShardReader, ShardStager, StagedShard, Status, VersionSelector,
-    WatermarkUpdate,
+    Error, Fence, Identity, InlineFrames, MetaWrite, NO_SHARD, Record, RecordsRequest, Scan,
+    ScanPage, ScanRecord, ShardRead, ShardReader, ShardStager, StagedShard, Status,
+    VersionSelector, WatermarkUpdate,
 };
 pub use distribution::ObjectDistribution;
 pub use encryption::Secret;

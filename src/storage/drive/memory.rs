@@ -74,6 +74,7 @@ struct State {
     scans: u64,
     reads: u64,
     shard_reads: u64,
+    inline_bytes_read: usize,
     scanned_records: u64,
 }
 
@@ -97,6 +98,7 @@ impl MemoryDrive {
             scans: 0,
             reads: 0,
             shard_reads: 0,
+            inline_bytes_read: 0,
             scanned_records: 0,
         };
         Self {
@@ -194,6 +196,11 @@ impl MemoryDrive {
     /// Returns how many record reads the drive has received.
     pub fn read_count(&self) -> u64 {
         self.state.lock().reads
+    }
+
+    /// Returns how many bytes of inline frames the drive has returned.
+    pub fn inline_bytes_read(&self) -> usize {
+        self.state.lock().inline_bytes_read
     }
 
     /// Returns how many reads of shard files the drive has received.
@@ -399,7 +406,10 @@ impl Drive for MemoryDrive {
             if request.raise_fence.is_some() {
                 state.check(Access::Write)?;
             }
-            state.disk.read_records(&request)
+            let records = state.disk.read_records(&request)?;
+            let frames = records.iter().filter_map(|record| record.inline.as_ref());
+            state.inline_bytes_read += frames.map(Bytes::len).sum::<usize>();
+            Ok(records)
         })
     }
 

@@ -25,7 +25,8 @@
 //! older records of the same key and version ID are dropped. A committed tombstone drops the
 //! records that it hides, and stays until it is discarded. The files of dropped records are removed
 //! unless a remaining record of the key, of a part's object or of an object's parts refers to them.
-//! A crash may leave an orphan, which is removed later.
+//! A crash may leave an orphan, which is removed later. Records that are not cached are dropped in
+//! the background.
 //!
 //! **Readers.** A file stays readable for the readers that pinned it while a record referred to it.
 //! It is missing for later readers.

@@ -144,6 +144,13 @@ impl KeyUsage {
         }
     }
 
+    /// Returns whether older versions can only add to the totals: they change neither the current
+    /// version, nor the range of the version count, nor a null version that was already added.
+    pub(crate) fn is_saturated(&self) -> bool {
+        let [.., (last_range, _)] = ObjectDistribution::VERSION_RANGES;
+        self.version_count >= last_range && self.current.is_some() && self.null.is_none()
+    }
+
     /// Returns the usage of the key, which belongs to `space`.
     pub(crate) fn finish(mut self, space: KeySpace) -> UsageCounters {
         if let Some((null, record_len)) = self.null {

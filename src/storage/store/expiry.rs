@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drive::{KeySpace, VersionSelector};
+use drive::{InlineFrames, KeySpace, VersionSelector};
 use lifecycle::{Action, ActionKind, Clock, Rules, Version};
 use types::{BucketId, ObjectKey, RecordHeader, RecordKind};
 
@@ -283,7 +283,9 @@ impl ErasureSet {
     /// which never change.
     async fn expire_upload(self: &Arc<Self>, upload_loc: &UploadLocation) -> Result<(), Error> {
         let loc = &upload_loc.upload;
-        let found = self.read_version(loc, VersionSelector::Latest).await?;
+        let found = self
+            .read_version(loc, VersionSelector::Latest, InlineFrames::Small)
+            .await?;
         let context = self.rules_and_clock(loc.record_key.bucket());
         let Some(((header, _), (rules, clock))) = found.zip(context) else {
             return Ok(());

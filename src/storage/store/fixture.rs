@@ -17,6 +17,7 @@ impl StoreServices {
         Self {
             transport: Arc::new(NoPeers),
             upload_pool: UploadPool::default(),
+            inline_memory: 64 << 20,
             local_node: None,
             version_mac: None,
             bucket_state: Arc::new(NoSettings),

@@ -24,8 +24,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use drive::{
-    Discard, DriveRecord, DriveRecords, Fence, KeySpace, NO_SHARD, RecordKey, RecordsRequest,
-    VersionSelector,
+    Discard, DriveRecord, DriveRecords, Fence, InlineFrames, KeySpace, NO_SHARD, RecordKey,
+    RecordsRequest, VersionSelector,
 };
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -471,6 +471,7 @@ impl HealTarget<'_> {
             slot: self.key_ref.slot,
             record_key: Arc::clone(&self.key_ref.record_key),
             selector: VersionSelector::All,
+            frames: InlineFrames::All,
         };
         let roles: Vec<_> = (0..set.len())
             .map(|drive_index| set.quorum_role(drive_index))
@@ -809,8 +810,12 @@ impl HealTarget<'_> {
         let mut replicas = None;
         while states.contains(&None) {
             let fetch = || {
-                self.set
-                    .fetch_replicas(&self.key_ref.record_key, self.key_ref.slot, header)
+                self.set.fetch_replicas(
+                    &self.key_ref.record_key,
+                    self.key_ref.slot,
+                    header,
+                    InlineFrames::All,
+                )
             };
             let Some((drive_index, replica)) = replicas.get_or_insert_with(fetch).next().await
             else {

@@ -91,6 +91,7 @@ mod shards;
 mod store;
 
 pub use counters::{Counters, HealEvent, HealObserver, LifecycleStats};
+pub use drive::InlineFrames;
 pub use encoding::digest::md5_of;
 pub use error::{Cause, Error, WriteError};
 pub use heal::scan::{HealScan, ScanStats};

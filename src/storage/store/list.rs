@@ -16,6 +16,7 @@ use types::{BucketId, ObjectKey, RecordHeader, Slot};
 
 use crate::error::Error;
 use crate::list::scan::SetScan;
+use crate::pools::PoolMap;
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
 
@@ -179,6 +180,9 @@ struct SetListing<V: ListView> {
     scan: SetScan,
     locator: KeyLocator,
     peeked: Option<MergeItem<V::Item>>,
+    /// Whether `peeked` was taken. It is not loaded again after a page's last entry, because that
+    /// could fetch another page from the drives.
+    is_consumed: bool,
 }
 
 /// Locates the keys that a listing must read individually.
@@ -187,6 +191,8 @@ pub(crate) struct KeyLocator {
     pub(crate) slot_of: Arc<dyn Fn(&ObjectKey) -> Slot + Send + Sync>,
     /// Returns the source and target sets of a relocating key. `None` if no slot is relocating.
     pub(crate) relocation_sets: Option<Arc<RelocationSetsFn>>,
+    /// Determines each set's share of a page.
+    pub(crate) pools: PoolMap,
 }
 
 pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>; 2]> + Send + Sync;
@@ -194,14 +200,18 @@ pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>
 impl<V: ListView> SetListing<V> {
     async fn start(
         set: &Arc<ErasureSet>,
+        divisor: usize,
         locator: KeyLocator,
         request: &ListRequest,
         list_start: ListStart,
     ) -> Result<Self, Error> {
+        let scan = build_scan(request, list_start, V::SELECTOR);
+        let is_grouped = |key: &str| common_prefix(request, key).is_some();
         let mut listing = Self {
-            scan: SetScan::start(set, build_scan(request, list_start, V::SELECTOR)).await?,
+            scan: SetScan::start_share(set, scan, divisor, is_grouped).await?,
             locator,
             peeked: None,
+            is_consumed: false,
         };
         listing.advance(request).await?;
         Ok(listing)
@@ -242,7 +252,7 @@ impl<V: ListView> SetListing<V> {
                 (Some(_), Some(prefix)) => {
                     let start =
                         prefix_end(RecordKey::prefix(request.bucket, KeySpace::Objects, prefix));
-                    self.scan.seek(&start).await?;
+                    self.scan.seek(&start);
                     self.peeked = Some(MergeItem::Prefix(prefix.to_owned()));
                     return Ok(());
                 }
@@ -310,9 +320,13 @@ impl<'a, V: ListView> MergedListing<'a, V> {
         request: &'a ListRequest,
         list_start: ListStart,
     ) -> Result<Self, Error> {
-        let listings = sets
-            .iter()
-            .map(|set| SetListing::start(set, locator.clone(), request, list_start));
+        let mut listings = Vec::new();
+        for (set, divisor) in sets.iter().zip(locator.pools.share_divisors(sets)) {
+            let locator = locator.clone();
+            listings.push(SetListing::start(
+                set, divisor, locator, request, list_start,
+            ));
+        }
         let listings = join_all(listings).await.into_iter();
         Ok(Self {
             request,
@@ -323,6 +337,11 @@ impl<'a, V: ListView> MergedListing<'a, V> {
     /// Returns the next key or common prefix, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Result<Option<MergeItem<V::Item>>, Error> {
         loop {
+            for listing in &mut self.listings {
+                if std::mem::take(&mut listing.is_consumed) {
+                    listing.advance(self.request).await?;
+                }
+            }
             let items = self
                 .listings
                 .iter()
@@ -343,7 +362,7 @@ impl<'a, V: ListView> MergedListing<'a, V> {
                         }
                         (_, item) => item,
                     };
-                    listing.advance(self.request).await?;
+                    listing.is_consumed = true;
                 }
             }
             if merged

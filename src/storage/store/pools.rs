@@ -20,6 +20,12 @@ pub struct SlotPool {
     pub relocating_from: Option<u16>,
 }
 
+impl SlotPool {
+    fn uses(self, pool: u16) -> bool {
+        self.pool == pool || self.relocating_from == Some(pool)
+    }
+}
+
 /// The indices of the sets that may contain a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeySets {
@@ -50,8 +56,22 @@ impl PoolMap {
 
     /// Returns whether a pool can contain data.
     pub(crate) fn is_used(&self, pool: u16) -> bool {
-        let uses = |owner: &SlotPool| owner.pool == pool || owner.relocating_from == Some(pool);
-        self.slot_pools.iter().any(uses) || self.slot_pools.is_empty() && pool == 0
+        self.slot_pools.iter().any(|owner| owner.uses(pool))
+            || self.slot_pools.is_empty() && pool == 0
+    }
+
+    /// Returns for each of `sets` the `n` such that it has about one in `n` of their keys. It is
+    /// rounded down, and at least 1.
+    pub(crate) fn share_divisors(&self, sets: &[Arc<ErasureSet>]) -> Vec<usize> {
+        let weigh_set = |(pool, members): (u16, &Range<usize>)| {
+            let slots = self.slot_pools.iter().filter(|owner| owner.uses(pool));
+            (slots.count().max(1) << 16).div_ceil(members.len().max(1))
+        };
+        let by_pool: Vec<usize> = (0..).zip(self.sets.iter()).map(weigh_set).collect();
+        let weight =
+            |set: &Arc<ErasureSet>| by_pool.get(usize::from(set.pool)).copied().unwrap_or(1);
+        let total: usize = sets.iter().map(weight).sum();
+        sets.iter().map(|set| total / weight(set)).collect()
     }
 
     /// Returns whether this process was started with every pool that can contain data.

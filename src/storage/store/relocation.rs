@@ -10,7 +10,7 @@ pub(crate) mod versions;
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use drive::{KeySpace, RecordKey, Scan, VersionSelector};
+use drive::{InlineFrames, KeySpace, RecordKey, Scan, VersionSelector};
 use quorum::{ListDecision, ProtocolRule, is_rule_disabled};
 use types::{
     BucketId, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, Timestamp, VersionId,
@@ -76,7 +76,7 @@ pub(crate) async fn newest_upload(
             ListDecision::Undecided => {
                 let record_key = RecordKey::from_bytes(&entry.record_key).ok_or(Error::Damaged)?;
                 let loc = KeyLocation::without_rotation(Arc::new(record_key), slot);
-                set.read_version(&loc, VersionSelector::Latest)
+                set.read_version(&loc, VersionSelector::Latest, InlineFrames::Small)
                     .await?
                     .map(|(header, _)| header)
             }

@@ -7,6 +7,7 @@ pub(crate) mod bucket_state;
 pub(crate) mod fences;
 pub(crate) mod file_check;
 pub(crate) mod heal_queue;
+mod hedge;
 pub(crate) mod key_locks;
 pub(crate) mod leaseholder;
 pub(crate) mod lifecycle_source;
@@ -23,9 +24,11 @@ pub(crate) mod write_set;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Duration;
 
-use drive::{Drive, DriveRecord, DriveRecords, RecordKey, RecordsRequest, Status, VersionSelector};
+use drive::{
+    Drive, DriveRecord, DriveRecords, InlineFrames, RecordKey, RecordsRequest, Status,
+    VersionSelector,
+};
 use erasure::Codec;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -40,6 +43,7 @@ use tokio::time::Instant;
 use types::{DeploymentId, Epoch, Geometry, NodeId, RecordHeader, RecordKind, Slot};
 
 use crate::counters::Counters;
+use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
 use crate::error::{Cause, Error};
 use crate::record::data_ids::DataIdGenerator;
@@ -48,6 +52,7 @@ use crate::record::strip_substitute;
 use crate::set::backlog::Backlog;
 use crate::set::file_check::FullFileCheck;
 use crate::set::heal_queue::HealQueue;
+use crate::set::hedge::HedgeTimer;
 use crate::set::leaseholder::{Lease, Leaseholder, is_lease_error};
 use crate::set::presumption::PresumptionDelay;
 use crate::set::rescan::RescanSlots;
@@ -57,8 +62,6 @@ use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
 use crate::set::write_set::{Exclusions, group_by_node};
 
-/// How long a read waits for any response before it queries an additional drive.
-pub(crate) const HEDGE_DELAY: Duration = Duration::from_millis(80);
 /// The read-ahead memory of a set for repairs, and again for verification.
 const HEAL_READ_AHEAD_MIB: usize = 32;
 
@@ -104,6 +107,7 @@ pub(crate) struct ErasureSet {
     pub(crate) classes: parking_lot::RwLock<StorageClasses>,
     pub(crate) leaseholder: Leaseholder,
     pub(crate) md5: Arc<Md5Pool>,
+    pub(crate) inline_budget: InlineBudget,
     pub(crate) data_ids: DataIdGenerator,
     pub(crate) heal_queue: HealQueue,
     /// The pending queue entries, which all sets share.
@@ -115,6 +119,7 @@ pub(crate) struct ErasureSet {
     pub(crate) full_file_check: FullFileCheck,
     pub(crate) rescan: RescanSlots,
     pub(crate) stragglers: Stragglers,
+    pub(crate) hedge: HedgeTimer,
     pub(crate) presumption_delay: PresumptionDelay,
     /// Read-ahead memory for repairs. Verification has its own budget, so that neither waits for
     /// the other.
@@ -138,6 +143,7 @@ pub(crate) struct ErasureSet {
 
 /// Resources that all sets of a store share.
 pub(crate) struct SharedResources {
+    pub(crate) inline_budget: InlineBudget,
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) download_budget: BufferBudget,
     pub(crate) md5: Arc<Md5Pool>,
@@ -215,6 +221,7 @@ impl ErasureSet {
             active_reads: AtomicUsize::new(0),
             md5: Arc::clone(&shared.md5),
             counters: Arc::clone(&shared.counters),
+            inline_budget: shared.inline_budget.clone(),
             data_ids: DataIdGenerator::default(),
             heal_queue: HealQueue::default(),
             backlog: Arc::clone(&shared.backlog),
@@ -223,6 +230,7 @@ impl ErasureSet {
             unmovable_since: parking_lot::Mutex::default(),
             full_file_check: FullFileCheck::default(),
             rescan: RescanSlots::default(),
+            hedge: HedgeTimer::new(config.drives.len()),
             stragglers: Stragglers::new(config.drives.clone()),
             presumption_delay: PresumptionDelay::default(),
             repair_budget: BufferBudget::new(HEAL_READ_AHEAD_MIB),
@@ -379,6 +387,7 @@ impl ErasureSet {
         record_key: &Arc<RecordKey>,
         slot: Slot,
         header: &RecordHeader,
+        frames: InlineFrames,
     ) -> impl Stream<Item = (usize, Result<DriveRecord, ShardHealth>)> + Unpin + Send {
         let selector = VersionSelector::Exact(header.created_seq, header.seq);
         let header = *header;
@@ -388,6 +397,7 @@ impl ErasureSet {
                 slot,
                 record_key: Arc::clone(record_key),
                 selector,
+                frames,
             });
             async move { (drive_index, reply.await) }
         };

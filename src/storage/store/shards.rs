@@ -20,7 +20,7 @@ use quorum::{DriveMask, ShardHealth};
 use types::{DataId, Geometry, Slot};
 
 use crate::error::{Cause, Error};
-use crate::set::{ErasureSet, HEDGE_DELAY, shard_state_from_error};
+use crate::set::{ErasureSet, shard_state_from_error};
 
 /// Reads and verifies the shards of one extent.
 #[derive(Clone)]
@@ -190,7 +190,7 @@ impl ExtentReader {
         while !done(&found) {
             // `first` may have fewer than k shards, so reconstruction can need several more.
             let shortfall = self.geometry.data() - found.iter().flatten().count();
-            match tokio::time::timeout(HEDGE_DELAY, reads.next()).await {
+            match tokio::time::timeout(self.set.hedge.delay(), reads.next()).await {
                 Ok(Some((shard, Ok(bytes)))) => {
                     pending.remove(self.drive_of(shard));
                     if let Some(slot) = found.get_mut(shard) {
@@ -236,7 +236,11 @@ impl ExtentReader {
             len: self.layout.frame_len(stripe),
             direct: false,
         };
-        let frame = reader.read(read).await.map_err(|error| {
+        let read = self
+            .set
+            .hedge
+            .measure(self.drive_of(shard), reader.read(read));
+        let frame = read.await.map_err(|error| {
             tracing::debug!(%error, shard, "failed to read shard");
             shard_state_from_error(&error)
         })?;

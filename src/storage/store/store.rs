@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crypto::Envelope;
-use drive::RecordKey;
+use drive::{InlineFrames, RecordKey};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, Slot, VersionId};
@@ -27,6 +27,7 @@ use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, Slot, Versio
 use crate::commit::rewrite::fetch_record;
 use crate::commit::{BackgroundCommitter, run_watermark_loop};
 use crate::counters::Counters;
+use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
 use crate::error::{Error, WriteError};
 use crate::heal::coverage::ScanCoverage;
@@ -95,6 +96,7 @@ impl Store {
                 ..Backlog::default()
             }),
             download_budget: BufferBudget::new(download_mib),
+            inline_budget: InlineBudget::new(services.inline_memory),
             md5: Arc::new(Md5Pool::new()),
             counters: Arc::clone(&counters),
             services: Arc::new(services),
@@ -274,7 +276,7 @@ impl Store {
             };
             let current = self.lookup_across_pools(&location, |set| async move {
                 let found = set
-                    .read_requested(loc, foreign.map(|foreign| foreign.id))
+                    .read_requested(loc, foreign.map(|foreign| foreign.id), InlineFrames::Small)
                     .await?;
                 found.map(|(header, _)| header).ok_or(Error::NoSuchKey)
             });
@@ -343,11 +345,35 @@ impl Store {
         key: &'a ObjectKey,
         version: Option<VersionId>,
     ) -> BoxFuture<'a, Result<StoredVersion, Error>> {
+        self.find_with_frames(bucket, key, version, InlineFrames::All)
+    }
+
+    /// Like [`Self::find`], but cheaper for a caller that does not read the data.
+    pub fn find_metadata<'a>(
+        &'a self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        version: Option<VersionId>,
+    ) -> BoxFuture<'a, Result<StoredVersion, Error>> {
+        self.find_with_frames(bucket, key, version, InlineFrames::Small)
+    }
+
+    /// Like [`Self::find`], with a choice of the inline frames that arrive with the records. Others
+    /// are fetched when the data is read, which fails if the record has been replaced by then.
+    pub fn find_with_frames<'a>(
+        &'a self,
+        bucket: BucketId,
+        key: &'a ObjectKey,
+        version: Option<VersionId>,
+        frames: InlineFrames,
+    ) -> BoxFuture<'a, Result<StoredVersion, Error>> {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
             let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
-            self.lookup_across_pools(&location, |set| set.find(&loc, version))
-                .await
+            self.lookup_across_pools(&location, |set| {
+                set.find_record(&loc, version, false, frames)
+            })
+            .await
         })
     }
 

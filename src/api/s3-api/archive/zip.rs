@@ -165,11 +165,12 @@ async fn plan_read<'a>(
     if op.part_number.is_some() {
         return Err(ErrorCode::InvalidPartNumber.into());
     }
-    let (found, versioned) = object::find(
+    let (found, versioned) = object::find_with_frames(
         handler,
         req,
         VersionTarget::new(&op.bucket, &op.key, op.version),
         method,
+        store::InlineFrames::All,
     )
     .await?;
     let event = match method {

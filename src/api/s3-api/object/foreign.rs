@@ -127,7 +127,10 @@ pub(crate) async fn update_metadata(
     }
     merge(handler, req, foreign, &op.bucket, &op.key, &op.new).await?;
     let bucket = req.bucket(&op.bucket)?.id();
-    let found = handler.store.find(bucket, &op.key, Some(version)).await;
+    let found = handler
+        .store
+        .find_metadata(bucket, &op.key, Some(version))
+        .await;
     let header = found.map_err(|error| map_store_error(&error))?.header;
     let etag = sse::decrypt_etag(handler, bucket, op.key.as_str(), header.etag);
     let document = s3_types::copy_object_result(etag, header.modified, None);
@@ -262,7 +265,7 @@ async fn remove_repeated_marker(
     let origin = foreign.origin;
     let found = handler
         .store
-        .find(req.bucket(&op.bucket)?.id(), &op.key, version)
+        .find_metadata(req.bucket(&op.bucket)?.id(), &op.key, version)
         .await;
     let Err(store::Error::DeleteMarker { modified, .. }) = found else {
         return Ok(None);

@@ -153,7 +153,10 @@ impl S3Handler {
         if current.is_some_and(|current| current.header.precise_modified() < marker.modified) {
             return Ok(true);
         }
-        let stored = self.store.find(bucket.id(), key, Some(marker.id)).await;
+        let stored = self
+            .store
+            .find_metadata(bucket.id(), key, Some(marker.id))
+            .await;
         Ok(matches!(stored, Err(store::Error::DeleteMarker { .. })))
     }
 
@@ -188,7 +191,9 @@ impl S3Handler {
         if adds_version {
             return QuotaCharge::default();
         }
-        let found = self.store.find(bucket.id(), key, Some(VersionId::Null));
+        let found = self
+            .store
+            .find_metadata(bucket.id(), key, Some(VersionId::Null));
         found
             .await
             .map(|found| estimate_charge(key, found.header.size, &found.metadata))

@@ -487,7 +487,7 @@ pub(crate) async fn look_up(
     version: Option<VersionId>,
 ) -> Result<Option<StoredVersion>, S3Error> {
     use store::Error::{DeleteMarker, NoSuchKey, NoSuchVersion};
-    match handler.store.find(bucket, key, version).await {
+    match handler.store.find_metadata(bucket, key, version).await {
         Ok(found) => Ok(Some(found)),
         Err(NoSuchKey | NoSuchVersion | DeleteMarker { .. }) => Ok(None),
         Err(error) => Err(map_store_error(&error)),

@@ -274,7 +274,7 @@ async fn rewrap(
     };
     let (kind, wrapping_key, salt) = *renewal;
     let store = &handler.store;
-    let found = store.find(bucket, key, Some(version)).await;
+    let found = store.find_metadata(bucket, key, Some(version)).await;
     let context = found.map(|found| {
         found
             .metadata

@@ -87,6 +87,7 @@ fn valid_requests() -> [Op; 4] {
             slot: 1000,
             record_key: record_key(),
             selector: Some(VersionSelector::CreatedAt(seq).into()),
+            omit_large_frames: true,
         }),
         Op::MarkCommitted(proto::MarkCommittedRequest { target, watermarks }),
         Op::Discard(proto::DiscardRequest {

@@ -189,6 +189,14 @@ fn live_peers(admin_client: Option<&NodeAdminClient>) -> Vec<NodeId> {
     peers.map(|member| member.node).collect()
 }
 
+/// Clears the time that advances with every round, so that an idle store writes no checkpoints.
+fn to_checkpoint(snapshot: UsageSnapshot) -> UsageSnapshot {
+    UsageSnapshot {
+        until: None,
+        ..snapshot
+    }
+}
+
 /// Keeps the snapshot current whenever this node is the leader or the only node. Never returns.
 pub fn run_collector(
     cluster_state: Arc<ClusterState>,
@@ -232,7 +240,7 @@ pub fn run_collector(
                 });
             } else if collector.until.is_some() && saved_at.elapsed() >= CHECKPOINT_INTERVAL {
                 saved_at = Instant::now();
-                if let Err(error) = checkpoint.save(&store, snapshot).await {
+                if let Err(error) = checkpoint.save(&store, to_checkpoint(snapshot)).await {
                     tracing::debug!(%error, "failed to save the usage snapshot");
                 }
             }
@@ -341,6 +349,22 @@ mod tests {
         assert!(leader.until() > until);
         leader.round(2, &reports).await;
         assert_eq!(leader.reads.get(), 2);
+    }
+
+    #[tokio::test]
+    async fn checkpoint_changes_only_with_usage() {
+        let mut leader = Leader::new();
+        let mut checkpoints = Vec::new();
+        // Writing a checkpoint raises the version.
+        for (version, bytes) in [(1, 10), (1, 10), (2, 10), (3, 11)] {
+            sleep(Duration::from_millis(2)).await;
+            leader
+                .round(version, &[(0, 4, 0, bytes), (1, 4, 0, 20)])
+                .await;
+            checkpoints.push(to_checkpoint(leader.sender.borrow().clone()));
+        }
+        checkpoints.dedup();
+        assert_eq!(checkpoints.len(), 2);
     }
 
     #[tokio::test]

@@ -74,6 +74,7 @@ impl StartupContext<'_> {
         let services = StoreServices {
             transport,
             upload_pool: topology.options.limits.upload_pool.clone(),
+            inline_memory: topology.options.limits.upload_pool.capacity() / 2,
             local_node: Some(topology.node_id),
             version_mac: Some(VersionMac::new(cluster_state.keyring_root())),
             bucket_state: Arc::new(ClusterBucketState::new(cluster_state)),

@@ -67,7 +67,7 @@ pub use sets::SetLayout;
 pub(crate) use sets::find_position;
 pub(crate) use shares::update_shares;
 
-/// Time limit for opening a drive, which replays the tail of its log.
+/// A drive is considered hung if opening it makes no progress for this long.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// All drive positions of the deployment, with this node's drives attached.
@@ -253,7 +253,12 @@ pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, Disc
         check_unambiguous(&dirs)?;
     }
     capacity::check_capacity(&dirs)?;
-    let limits = Limits::shared_by(dirs.len(), descriptors_max(), memory_max());
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let limits = Limits::shared_by(dirs.len(), descriptors_max(), memory_max()).with_read_share(
+        dirs.len(),
+        memory_max(),
+        cores,
+    );
     Ok(DriveDiscovery {
         pools: config.pools.clone(),
         allow_weaker_pool: config.allow_weaker_pool,
@@ -579,7 +584,8 @@ impl DriveDiscovery {
             let identity = identity.filter(|_| dir.rejection.is_none() && is_selected(dir));
             move || identity.map(|identity| (open_drive(&path, &identity, &options), identity))
         };
-        let opened = run_parallel(self.dirs.iter().map(work).collect(), OPEN_TIMEOUT);
+        let jobs = self.dirs.iter().map(work).collect();
+        let opened = inspect::run_until_stalled(jobs, OPEN_TIMEOUT, &options.progress);
         for (dir, opened) in self.dirs.iter_mut().zip(opened) {
             match opened {
                 Some(Some((Ok(drive), identity))) => attach_drive(topology, dir, drive, &identity),

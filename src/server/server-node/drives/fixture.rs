@@ -15,7 +15,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use cluster_state::{ClusterState, ClusterStateConfig, Command};
 use crypto::VersionMac;
-use drive::{Drive, Limits, Record, RecordKey, RecordsRequest, Scan, Status, VersionSelector};
+use drive::{
+    Drive, InlineFrames, Limits, Record, RecordKey, RecordsRequest, Scan, Status, VersionSelector,
+};
 use futures_util::StreamExt;
 use futures_util::future::{LocalBoxFuture, join_all};
 use maintenance::{ClusterBucketState, StoreSync};
@@ -467,6 +469,7 @@ impl TestNode {
                     slot: Slot::new(0),
                     record_key: Arc::new(RecordKey::from_bytes(record_key).unwrap()),
                     selector: VersionSelector::All,
+                    frames: InlineFrames::All,
                 };
                 for response in drive.read_records(request).await.unwrap() {
                     let record = response

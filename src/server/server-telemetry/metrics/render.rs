@@ -546,7 +546,7 @@ type DriveFamily = (
     fn(&DriveSnapshot) -> u64,
 );
 
-const DRIVE_FAMILIES: [DriveFamily; 13] = [
+const DRIVE_FAMILIES: [DriveFamily; 16] = [
     (
         "minio_node_drive_health",
         GAUGE,
@@ -618,6 +618,24 @@ const DRIVE_FAMILIES: [DriveFamily; 13] = [
         COUNTER,
         "Files and log blocks that a drive repaired from its own second copy or parity.",
         |drive| drive.repairs,
+    ),
+    (
+        "sarsen_node_drive_commit_thread_reads_total",
+        COUNTER,
+        "Lookups for which a drive's commit thread had to wait for the disk.",
+        |drive| drive.committer_reads,
+    ),
+    (
+        "sarsen_node_drive_index_memory_bytes",
+        GAUGE,
+        "Memory that a drive's index filters and block tables occupy.",
+        |drive| drive.index_memory,
+    ),
+    (
+        "sarsen_node_drive_index_memory_budget_bytes",
+        GAUGE,
+        "Memory for a drive's index filters, block tables and block cache.",
+        |drive| drive.index_memory_budget,
     ),
     (
         "sarsen_node_drive_online",

@@ -166,6 +166,12 @@ pub struct DriveSnapshot {
     pub reattachments: u64,
     /// Files and log blocks repaired from the drive's own redundancy.
     pub repairs: u64,
+    /// Lookups for which its commit thread had to wait for the disk.
+    pub committer_reads: u64,
+    /// Bytes of index filters and block tables in memory.
+    pub index_memory: u64,
+    /// Bytes of memory that these share with the block cache.
+    pub index_memory_budget: u64,
 }
 
 /// This node's heal counters since startup, and the remaining damage reported by all live nodes.

@@ -4,7 +4,7 @@
 //! applies it to the index and acknowledges the jobs. Jobs that arrive meanwhile form the next
 //! batch, so no timer is needed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,7 +18,10 @@ use super::index_value::VALUE_LEN;
 use super::log::LogWriter;
 use super::log_record::FreedSpace;
 use super::manifest::SegmentState;
+use super::options::Limits;
+use super::prefetch::Prefetcher;
 use super::queue::{Force, Job, ReplySender};
+use super::scope::RecordScope;
 use super::segment::WritePurpose;
 use super::shared::{EngineState, FlushTask};
 use super::stats::Counters;
@@ -99,16 +102,24 @@ pub(super) struct PendingBatch {
     pub(super) freed: Vec<FreedSpace>,
     pub(super) added_bytes: u64,
     pub(super) commits: u64,
-    pub(super) prune_candidates: Vec<(Slot, SequenceNumber, Arc<RecordKey>)>,
+    pub(super) prune_candidates: Vec<(Slot, SequenceNumber, RecordScope)>,
     pub(super) published: Vec<PublishedFile>,
     pub(super) obsolete_files: Vec<(DataId, u32)>,
+    /// The files that this batch has moved out of `tmp/`.
+    pub(super) new_files: Vec<(DataId, u32)>,
+    /// Files that may be unreferenced, in addition to `obsolete_files`.
+    pub(super) orphan_candidates: Vec<(DataId, u32)>,
     pub(super) rebuild_state: Option<RebuildState>,
     /// Bytes used so far for dropping superseded records.
     pub(super) drop_bytes: usize,
     /// Number of entries that remove a shard file's generation from the index.
     pub(super) file_removals: usize,
     /// Keys whose drop entries did not fit, and that a later batch must prune.
-    pub(super) deferred_prunes: Vec<RecordKey>,
+    pub(super) deferred_prunes: Vec<RecordScope>,
+    /// Keys that were pruned whole for one version, which the other versions need not repeat.
+    pub(super) pruned_keys: BTreeSet<Arc<RecordKey>>,
+    /// Number of keys that were not pruned because their records may not be in memory.
+    pub(super) prune_misses: usize,
     waiters: Vec<(Waiter, Result<(), Error>)>,
     freeze_waiters: Vec<ReplySender<()>>,
 }
@@ -129,9 +140,13 @@ impl PendingBatch {
         self.commits = 0;
         self.drop_bytes = 0;
         self.file_removals = 0;
+        self.prune_misses = 0;
+        self.pruned_keys.clear();
         self.prune_candidates.clear();
         self.published.clear();
         self.obsolete_files.clear();
+        self.new_files.clear();
+        self.orphan_candidates.clear();
         self.rebuild_state = None;
     }
 
@@ -171,6 +186,7 @@ pub(super) struct Committer {
     pub(super) watermarks: Watermarks,
     /// Records that may supersede others once they are marked committed.
     pub(super) prune_queue: PruneQueue,
+    pub(super) prefetcher: Prefetcher,
     bytes_since_freeze: u64,
     /// The segment that was active at the last freeze.
     segment_at_freeze: u64,
@@ -180,16 +196,16 @@ pub(super) struct Committer {
 /// committed.
 #[derive(Default)]
 pub(super) struct PruneQueue {
-    slots: BTreeMap<u16, BTreeMap<SequenceNumber, Arc<RecordKey>>>,
+    slots: BTreeMap<u16, BTreeMap<SequenceNumber, RecordScope>>,
     len: usize,
 }
 
 impl PruneQueue {
     /// Adds a key, unless the queue is full.
-    pub(super) fn push(&mut self, slot: Slot, seq: SequenceNumber, record_key: Arc<RecordKey>) {
+    pub(super) fn push(&mut self, slot: Slot, seq: SequenceNumber, scope: RecordScope) {
         if self.len < MAX_PRUNE_CANDIDATES {
             let slot = self.slots.entry(slot.number()).or_default();
-            self.len += usize::from(slot.insert(seq, record_key).is_none());
+            self.len += usize::from(slot.insert(seq, scope).is_none());
         }
     }
 
@@ -198,19 +214,19 @@ impl PruneQueue {
         &mut self,
         slot: Slot,
         watermarks: &Watermarks,
-    ) -> Vec<Arc<RecordKey>> {
+    ) -> Vec<RecordScope> {
         let Some(by_seq) = self.slots.get_mut(&slot.number()) else {
             return Vec::new();
         };
         let mut taken: Vec<_> = by_seq
             .extract_if(.., |seq, _| watermarks.covers(slot, *seq))
-            .map(|(_, record_key)| record_key)
+            .map(|(_, scope)| scope)
             .collect();
         self.len -= taken.len();
         if by_seq.is_empty() {
             self.slots.remove(&slot.number());
         }
-        taken.sort_unstable_by(|one, other| one.as_bytes().cmp(other.as_bytes()));
+        taken.sort_unstable();
         taken.dedup();
         taken
     }
@@ -228,7 +244,9 @@ pub(super) struct CommitterInit {
 }
 
 impl Committer {
-    pub(super) fn new(shared: Arc<EngineState>, init: CommitterInit) -> Self {
+    pub(super) fn new(shared: Arc<EngineState>, init: CommitterInit, limits: &Limits) -> Self {
+        // Non-blocking reads need an open file. Without it, they count as cache misses.
+        let _ = shared.segments.file(&init.log.active().segment);
         let tree = shared.tree();
         Self {
             shared,
@@ -240,6 +258,7 @@ impl Committer {
             max_seq: init.max_seq,
             watermarks: init.watermarks,
             prune_queue: init.prune_queue,
+            prefetcher: Prefetcher::new(limits),
             bytes_since_freeze: init.replay_bytes,
         }
     }
@@ -264,7 +283,7 @@ impl Committer {
                     waiter.reply(Err(error.clone()), 0);
                 }
                 self.reject_remaining(&mut jobs, &error);
-                return;
+                break;
             }
             if should_yield {
                 // A batch costs about a third of the CPU time of a small PUT. When CPU is scarce,
@@ -273,6 +292,7 @@ impl Committer {
                 std::thread::yield_now();
             }
         }
+        self.prefetcher.join();
     }
 
     /// Stops all writes, because the failed batch may be partly on disk. Readers have not seen that
@@ -319,9 +339,12 @@ impl Committer {
         }
         let shared = Arc::clone(&self.shared);
         let batch_guard = shared.batch_lock.lock();
-        for job in jobs.drain(..).filter(Job::should_run) {
-            self.prepare(job, space);
+        for job in jobs.drain(..) {
+            if let Some(job) = self.park_if_uncached(job).filter(Job::should_run) {
+                self.prepare(job, space);
+            }
         }
+        self.prepare_orphan_candidates(space);
         if !self.pending.is_empty() || forced && space != LogSpace::None {
             self.write()?;
             self.apply();
@@ -332,6 +355,7 @@ impl Committer {
             let deferred = std::mem::take(&mut self.pending.deferred_prunes);
             self.shared.queue.push(Job::Prune(deferred));
         }
+        self.start_prune_prefetch();
         self.acknowledge();
         self.freeze_if_due(space);
         Ok(())
@@ -403,6 +427,13 @@ impl Committer {
                 self.add_waiter(reply_tx, result);
             }
             Job::Discard(discard, reply_tx) => {
+                if space >= LogSpace::Low && !self.prune_before_discard(&discard.record_key) {
+                    let record_key = Arc::clone(&discard.record_key);
+                    self.shared
+                        .queue
+                        .park(&record_key, Job::Discard(discard, reply_tx));
+                    return self.shared.queue.resume(&record_key);
+                }
                 let result = self.prepare_discard(&discard, space);
                 self.add_waiter(reply_tx, result);
             }
@@ -418,12 +449,24 @@ impl Committer {
                 let result = self.prepare_rebuild_state(rebuild_state, space);
                 self.add_waiter(reply_tx, result);
             }
-            Job::Prune(record_keys) if space < LogSpace::Low => {
-                self.pending.deferred_prunes.extend(record_keys);
+            Job::Prune(scopes) if space < LogSpace::Low => {
+                self.pending.deferred_prunes.extend(scopes);
             }
-            Job::Prune(record_keys) => record_keys
-                .iter()
-                .for_each(|key| self.prune_superseded(key)),
+            Job::Prune(scopes) => scopes.iter().for_each(|key| self.prune_or_defer(key, 0)),
+            Job::PruneLoaded(loaded, reply_tx) => {
+                for (scope, loads) in loaded {
+                    if space < LogSpace::Low {
+                        self.pending.deferred_prunes.push(scope);
+                    } else {
+                        self.prune_or_defer(&scope, loads);
+                    }
+                }
+                self.add_waiter(reply_tx, Ok(()));
+            }
+            Job::AddOrphanCandidates(files, reply_tx) => {
+                self.pending.orphan_candidates.extend(files);
+                self.add_waiter(reply_tx, Ok(()));
+            }
             Job::Sync(_, reply_tx) => self.add_waiter(reply_tx, Ok(())),
             Job::Freeze(reply_tx) => self.pending.freeze_waiters.push(reply_tx),
         }
@@ -484,8 +527,13 @@ impl Committer {
         if let Some(rebuild_state) = pending.rebuild_state {
             self.shared.health.set_rebuild_state(rebuild_state);
         }
-        for (slot, seq, record_key) in pending.prune_candidates.drain(..) {
-            self.prune_queue.push(slot, seq, record_key);
+        for (slot, seq, scope) in pending.prune_candidates.drain(..) {
+            self.prune_queue.push(slot, seq, scope);
+        }
+        if !pending.obsolete_files.is_empty() || !pending.orphan_candidates.is_empty() {
+            self.shared
+                .tasks
+                .with_state(|tasks| tasks.has_orphan_candidates = true);
         }
         if !pending.obsolete_files.is_empty() {
             self.shared

@@ -7,16 +7,18 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
-use types::{SequenceNumber, Slot, VersionId};
+use types::{SequenceNumber, Slot};
 
 use super::checkpoint::Checkpointer;
+use super::committed_versions::CommittedVersions;
 use super::committer::BATCH_HEADROOM;
 use super::entry::{self, Entry};
 use super::garbage::{GarbageTracker, is_nearly_dead, is_sparse};
 use super::index_value::{self, LogLocation};
 use super::keys;
 use super::log::LogPosition;
-use super::orphans::OrphanSweeper;
+use super::options::Limits;
+use super::orphans::OrphanCollector;
 use super::queue::{Force, Job, MovedRecord, ReplySender};
 use super::replay::SegmentReader;
 use super::salvage::Salvager;
@@ -38,6 +40,10 @@ const LOW_SPACE_SEGMENTS: u64 = 4;
 const MAX_MOVE_BYTES: u64 = 1 << 20;
 /// Maximum number of segments whose live records one index scan locates, to bound memory.
 const SEGMENTS_PER_SCAN: usize = 64;
+/// Bytes of an index scan that cost as much as one lookup: more on a hard disk, less on an SSD.
+const SCAN_BYTES_PER_LOOKUP: u64 = 128 << 10;
+/// Bytes of records whose keys are sorted and looked up together.
+const SORTED_LOOKUP_BYTES: usize = 2 << 20;
 /// Number of reviews that follow the last change, after which an idle drive has none.
 const REVIEWS_AFTER_CHANGE: u32 = 3;
 /// A drive is quiet if it wrote fewer bytes than this to its log between two reviews.
@@ -54,6 +60,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const STAGED_FILE_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Replaces `STAGED_FILE_TTL` on a full drive.
 const STAGED_FILE_TTL_WHEN_FULL: Duration = Duration::from_secs(3600);
+/// How often damaged segments may be collected again. Heal may have rewritten their records.
+const DAMAGED_SEGMENT_RETRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// How often to check whether a retired segment still has readers.
 const RETIRED_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -74,10 +82,13 @@ struct Compactor {
     written_at_review: u64,
 }
 
-/// Runs until the drive closes. `crashed` is true if the last shutdown was unclean.
-pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool, review_interval: Duration) {
+/// Runs until the drive closes.
+pub(super) fn run(checkpointer: &Arc<Checkpointer>, limits: &Limits) {
     let shared = &checkpointer.shared;
-    let mut orphans = OrphanSweeper::new(shared, crashed);
+    let mut orphans = OrphanCollector::new(shared, limits.cache_bytes / 2);
+    let review_interval = limits.review_interval;
+    let mut damage_retried = Instant::now();
+    let memory_warning = parking_lot::Once::new();
     let mut compactor = Compactor::default();
     let mut next_review = Instant::now() + review_interval;
     let mut reviews_left = REVIEWS_AFTER_CHANGE;
@@ -121,8 +132,19 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, crashed: bool, review_interv
         } else {
             STAGED_FILE_TTL
         });
-        if orphans.step() {
-            // Retry these segments with each sweep: heal may have rewritten their damaged records.
+        orphans.poll();
+        let bytes = shared.tree().resident_bytes();
+        if bytes > limits.cache_bytes {
+            memory_warning.call_once(|| {
+                tracing::warn!(
+                    bytes,
+                    budget = limits.cache_bytes,
+                    "index filters exceed the drive's memory budget; give the server more memory"
+                );
+            });
+        }
+        if damage_retried.elapsed() >= DAMAGED_SEGMENT_RETRY_INTERVAL {
+            damage_retried = Instant::now();
             compactor.damaged.clear();
         }
     }
@@ -142,7 +164,7 @@ pub(super) fn remove_obsolete_files(shared: &EngineState) {
         }
         shared.failpoints.hit("drop.before-unlink");
         if let Err(error) = shared.shards.remove(data, generation) {
-            // The file stays hidden from readers until the orphan sweep removes it.
+            // The file stays hidden from readers until it is removed as an orphan.
             tracing::warn!(%data, generation, %error, "failed to remove a shard file");
             continue;
         }
@@ -496,7 +518,9 @@ fn merge_runs(
         })
     })?;
     if !finder.found.is_empty() {
-        shared.queue.push(Job::Prune(finder.found));
+        shared.queue.push(Job::Prune(
+            finder.found.into_iter().map(Into::into).collect(),
+        ));
     }
     Ok(())
 }
@@ -536,7 +560,7 @@ pub(super) fn replace_runs(
 struct SupersededFinder<'s> {
     shared: &'s EngineState,
     record_key: Vec<u8>,
-    committed: Vec<(VersionId, SequenceNumber)>,
+    committed: CommittedVersions,
     found: Vec<RecordKey>,
 }
 
@@ -545,7 +569,7 @@ impl<'s> SupersededFinder<'s> {
         Self {
             shared,
             record_key: Vec::new(),
-            committed: Vec::new(),
+            committed: CommittedVersions::default(),
             found: Vec::new(),
         }
     }
@@ -560,13 +584,10 @@ impl<'s> SupersededFinder<'s> {
         if record_key != self.record_key.as_slice() {
             self.record_key.clear();
             self.record_key.extend_from_slice(record_key);
-            self.committed.clear();
+            self.committed = CommittedVersions::default();
         }
         let header = record.header;
-        let supersedes = |(version, seq): &(VersionId, SequenceNumber)| {
-            *version == header.version && *seq > header.seq
-        };
-        if self.committed.iter().any(supersedes) {
+        if self.committed.supersedes(&header) {
             let known = self
                 .found
                 .last()
@@ -575,7 +596,7 @@ impl<'s> SupersededFinder<'s> {
                 self.found.extend(RecordKey::from_bytes(record_key));
             }
         } else if self.is_committed(record.slot, header.seq) {
-            self.committed.push((header.version, header.seq));
+            self.committed.insert(&header);
         }
         Ok(FilterDecision::Keep)
     }
@@ -588,13 +609,22 @@ impl<'s> SupersededFinder<'s> {
 /// Scans the index for the sorted offsets of the live records in each of the sealed segments `ids`.
 /// Such a segment can lose records meanwhile, but not gain any.
 ///
-/// This replaces one lookup per record, live or not. Returns `None` if the index is larger than
-/// the segments, or cannot be read.
+/// This replaces one lookup per record, live or not. Returns `None` if those lookups are cheaper,
+/// or the index cannot be read.
 fn locate_live_records(shared: &EngineState, ids: &[u64]) -> Option<HashMap<u64, Vec<u32>>> {
     let tree = shared.tree();
     let index_bytes: u64 = tree.runs.iter().map(|run| run.meta().bytes).sum();
     let segments = ids.iter().filter_map(|id| shared.segments.get(*id));
-    if index_bytes > segments.map(|segment| segment.used_bytes()).sum() {
+    let used_bytes: u64 = segments.map(|segment| segment.used_bytes()).sum();
+    let entries: u64 = tree.runs.iter().map(|run| run.meta().entries).sum();
+    let log_bytes: u64 = shared
+        .segments
+        .all()
+        .iter()
+        .map(|segment| segment.used_bytes())
+        .sum();
+    let mean_record_len = (log_bytes / entries.max(1)).clamp(1, SCAN_BYTES_PER_LOOKUP);
+    if index_bytes > used_bytes / mean_record_len * SCAN_BYTES_PER_LOOKUP {
         return None;
     }
     let mut live: HashMap<u64, Vec<u32>> = ids.iter().map(|id| (*id, Vec::new())).collect();
@@ -649,7 +679,6 @@ fn evacuate_by_index(shared: &EngineState, id: u64) -> Result<(), Error> {
     let mut moves = Vec::new();
     let mut damaged = Ok(());
     let mut bytes = 0;
-    let max_bytes = move_bytes(shared);
     while let Some((key, value)) = iter.next()? {
         let Some(value) =
             index_value::decode_value(key, value).filter(|value| value.location.segment == id)
@@ -678,7 +707,7 @@ fn evacuate_by_index(shared: &EngineState, id: u64) -> Result<(), Error> {
             location,
             bytes: record,
         });
-        if bytes >= max_bytes {
+        if bytes >= SORTED_LOOKUP_BYTES {
             move_records(shared, std::mem::take(&mut moves))?;
             bytes = 0;
         }
@@ -704,7 +733,6 @@ fn evacuate_sequentially(shared: &EngineState, id: u64, live: Option<&[u32]>) ->
     let mut moves = Vec::new();
     let mut bytes = 0;
     let mut found = 0;
-    let max_bytes = move_bytes(shared);
     while pos < end {
         let batch = reader.load(pos).map_err(|error| from_io_read(&error))?;
         let batch = batch.ok_or(Error::Corrupt("a log batch is damaged"))?;
@@ -727,17 +755,15 @@ fn evacuate_sequentially(shared: &EngineState, id: u64, live: Option<&[u32]>) ->
             let key = record
                 .decrypt_unverified(&shared.log_keys.records)
                 .index_key();
-            if live.is_some() || is_current(shared, &key, location)? {
-                let len = usize::try_from(location.bytes()).unwrap_or(usize::MAX);
-                bytes += len;
-                found += 1;
-                moves.push(MovedRecord {
-                    key,
-                    location,
-                    bytes: entry_bytes.get(..len).unwrap_or_default().to_vec(),
-                });
-            }
-            if bytes >= max_bytes {
+            let len = usize::try_from(location.bytes()).unwrap_or(usize::MAX);
+            bytes += len;
+            found += 1;
+            moves.push(MovedRecord {
+                key,
+                location,
+                bytes: entry_bytes.get(..len).unwrap_or_default().to_vec(),
+            });
+            if bytes >= SORTED_LOOKUP_BYTES {
                 move_records(shared, std::mem::take(&mut moves))?;
                 bytes = 0;
             }
@@ -757,7 +783,25 @@ fn is_current(shared: &EngineState, key: &[u8], location: LogLocation) -> Result
     Ok(value.is_some_and(|value| index_value::decode_location(&value) == Some(location)))
 }
 
-fn move_records(shared: &EngineState, moves: Vec<MovedRecord>) -> Result<(), Error> {
+/// Moves those of `records` that are live. The lookups are in key order, and load the index blocks
+/// that the committer needs to repeat them.
+fn move_records(shared: &EngineState, mut records: Vec<MovedRecord>) -> Result<(), Error> {
+    records.sort_unstable_by(|left, right| left.key.cmp(&right.key));
+    let max_bytes = move_bytes(shared);
+    let mut moves = Vec::new();
+    let mut bytes = 0;
+    for record in records {
+        if is_current(shared, &record.key, record.location)? {
+            bytes += record.bytes.len();
+            moves.push(record);
+        }
+        if bytes >= max_bytes {
+            run_job(shared, |reply_tx| {
+                Job::Move(std::mem::take(&mut moves), reply_tx)
+            })?;
+            bytes = 0;
+        }
+    }
     if moves.is_empty() {
         return Ok(());
     }

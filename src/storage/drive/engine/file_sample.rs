@@ -89,7 +89,7 @@ impl EngineState {
     }
 
     /// Returns the files of a record, or none if its list of parts is unreadable.
-    fn files_of(&self, value: &IndexValue) -> Vec<DataId> {
+    pub(super) fn files_of(&self, value: &IndexValue) -> Vec<DataId> {
         match value.header.location {
             DataLocation::None | DataLocation::Inline => Vec::new(),
             DataLocation::File => vec![value.header.data_id],

@@ -276,7 +276,8 @@ fn freeze_if_idle(checkpointer: &Checkpointer, active_since: &mut Option<(Instan
     let runs = checkpointer.runs().len() as u64;
     match active_since {
         Some((since, seen)) if *seen == runs => {
-            if since.elapsed() >= IDLE_FLUSH_DELAY {
+            // After a crash, only log replay restores the prune backlog.
+            if since.elapsed() >= IDLE_FLUSH_DELAY && !shared.prune_backlog.lock().is_loading {
                 shared
                     .tasks
                     .with_state(|tasks| tasks.memtable_dirty = false);

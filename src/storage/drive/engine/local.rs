@@ -41,6 +41,8 @@ use crate::usage::DriveUsage;
 
 /// How often a waiting request checks whether the drive is hung.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long closing waits for the prune backlog.
+const CLOSE_PRUNE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A [`Drive`] stored in a local directory, normally a mount point.
 ///
@@ -95,16 +97,13 @@ impl LocalDrive {
         // Start the threads after `drive` exists: if one fails to spawn, dropping `drive` stops the
         // others and releases the directory.
         if let Some(init) = opened.committer_init {
-            let crashed = init.replay_bytes > 0;
-            let committer = Committer::new(Arc::clone(&drive.shared), init);
+            let committer = Committer::new(Arc::clone(&drive.shared), init, &drive.limits);
             let for_flusher = Arc::clone(&drive.checkpointer);
             let for_compactor = Arc::clone(&drive.checkpointer);
             drive.start_thread("commit", move || committer.run())?;
             drive.start_thread("flush", move || flusher::run(&for_flusher))?;
-            let review_interval = drive.limits.review_interval;
-            drive.start_thread("compact", move || {
-                compactor::run(&for_compactor, crashed, review_interval)
-            })?;
+            let limits = drive.limits.clone();
+            drive.start_thread("compact", move || compactor::run(&for_compactor, &limits))?;
             if drive.shared.is_standalone() {
                 // The replayed batches lack parity if its write was torn.
                 drop(drive.freeze());
@@ -178,9 +177,14 @@ impl LocalDrive {
         if self.shared.health.check_write().is_ok() {
             let (reply_tx, written) = oneshot::channel();
             self.shared.queue.push(Job::Sync(Force::No, reply_tx));
-            let frozen = self.freeze();
             // If the committer has stopped, there is nothing to flush.
-            let _ = (written.blocking_recv(), frozen.blocking_recv());
+            let _ = written.blocking_recv();
+            let is_pruned = |_: &TaskState| !self.shared.prune_backlog.lock().is_loading;
+            self.shared.tasks.wait(Some(CLOSE_PRUNE_TIMEOUT), is_pruned);
+            // Without a flush, the next startup finds the remaining keys in the log.
+            if !self.shared.prune_backlog.lock().is_loading {
+                let _ = self.freeze().blocking_recv();
+            }
         }
         self.stop();
         if self.shared.health.check_write().is_ok() {
@@ -367,11 +371,15 @@ impl LocalDrive {
             queue_depth: self.shared.queue.depth() as u64,
             entries: in_runs + in_tables as u64,
             runs: tree.runs.len() as u64,
+            blocks_visited: tree.runs.iter().map(|run| run.blocks_visited()).sum(),
             log_bytes: segments.iter().map(|segment| segment.len).sum(),
             log_bytes_live: segments
                 .iter()
                 .map(|segment| segment.live.load(Ordering::Relaxed))
                 .sum(),
+            committer_reads: Counters::read(&counters.committer_reads),
+            index_memory: tree.resident_bytes() as u64,
+            index_memory_budget: self.limits.cache_bytes as u64,
             corrupt_reads: Counters::read(&counters.corrupt_reads),
             repairs: self.shared.root.repairs() + self.shared.segments.repairs(),
             timeouts: Counters::read(&counters.timeouts),

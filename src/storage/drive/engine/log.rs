@@ -76,8 +76,7 @@ impl LogWriter {
         purpose: WritePurpose,
         keep_free: u64,
     ) -> bool {
-        let parity_len = usize::from(self.segments.has_parity()) * batch::ALIGN;
-        let len = (HEADER_LEN + body_len + parity_len).next_multiple_of(batch::ALIGN) as u64;
+        let len = self.batch_len(body_len);
         if purpose == WritePurpose::Data && !self.fits(len, purpose) {
             // A burst of writes can outpace the flusher, which also reports any error.
             let _ = self.segments.create_spares(TARGET_SPARES, keep_free);
@@ -111,7 +110,14 @@ impl LogWriter {
         true
     }
 
-    fn fits(&self, len: u64, purpose: WritePurpose) -> bool {
+    /// Returns the log space that a batch with `body_len` bytes of entries takes.
+    pub(super) fn batch_len(&self, body_len: usize) -> u64 {
+        let parity_len = usize::from(self.segments.has_parity()) * batch::ALIGN;
+        (HEADER_LEN + body_len + parity_len).next_multiple_of(batch::ALIGN) as u64
+    }
+
+    /// Returns whether the active segment has `len` bytes of space for `purpose`.
+    pub(super) fn fits(&self, len: u64, purpose: WritePurpose) -> bool {
         u64::from(self.end.offset) + len <= self.segments.limit(&self.active, purpose)
     }
 

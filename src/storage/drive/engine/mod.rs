@@ -6,8 +6,11 @@
 mod batch;
 mod bytes;
 mod checkpoint;
+mod committed_versions;
 mod committer;
 mod compactor;
+#[cfg(test)]
+mod cost_tests;
 #[cfg(test)]
 mod crash_tests;
 #[cfg(test)]
@@ -34,6 +37,9 @@ mod options;
 mod orphans;
 mod parity;
 mod pins;
+mod prefetch;
+#[cfg(test)]
+mod prefetch_tests;
 mod prepare;
 mod queue;
 mod queue_entries;
@@ -43,6 +49,7 @@ mod reclaim_tests;
 mod replay;
 mod reserve;
 mod salvage;
+mod scope;
 mod segment;
 mod shared;
 mod sizing;
@@ -52,6 +59,7 @@ mod stats;
 mod summaries;
 #[cfg(test)]
 mod summary_tests;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod tree;

@@ -88,6 +88,7 @@ pub(super) fn open(
     options: &Options,
 ) -> Result<RecoveredDrive, Error> {
     let root = DriveRoot::open(path, expected)?;
+    options.record_progress();
     let keys = root.drive_format().keys(&options.secret);
     let keys =
         keys.ok_or_else(|| Error::Offline("the drive is encrypted with another secret".into()))?;
@@ -95,6 +96,7 @@ pub(super) fn open(
     let failpoints = options.failpoints.for_drive(expected.drive_index);
     let shards = ShardFiles::open(&root, &keys)?.with_open_file_limit(options.limits.open_files);
     let shards = Arc::new(shards.with_failpoints(failpoints.clone()));
+    options.record_progress();
     let index = path.join("index");
     let runs = runs_directory(&index);
     // Read errors at startup are not treated as corruption. An offline drive can be retried,
@@ -102,28 +104,44 @@ pub(super) fn open(
     let io = |error: io::Error| from_io(&error);
     let segments = open_log(&root, &index, options).map_err(io)?;
     let ids = segments.list(writable).map_err(io)?;
+    options.record_progress();
     let mut manifests = ManifestStore::new(&index, &keys);
     manifests.is_duplicated = root.drive_format().is_standalone();
     let (mut manifest, mut damage) = load_manifest(&manifests, &ids, options)?;
     check_damage_policy(&root, options, damage)?;
     let reserve = SpaceReserve::open(&index);
+    if writable && manifest.generation == 0 && damage.is_none() {
+        // A new drive has no orphans.
+        shards.finish_sweep(0);
+    }
     if writable && (manifest.generation == 0 || damage.is_some()) {
         manifest.generation += 1;
         reserve.retry_if_full(|| manifests.write(&manifest, &failpoints).map_err(io))?;
     }
     let mut state = RecoveryState::from_manifest(&manifest, &keys);
     let cache = Arc::new(BlockCache::new(options.limits.cache_bytes));
-    let opened_runs = open_runs(&runs, &mut manifest, &state.run_keys, &cache, &mut damage)?;
-    let ids = open_segments(&segments, &manifest, &ids, writable).map_err(io)?;
+    let opened_runs = open_runs(
+        &runs,
+        &mut manifest,
+        &state.run_keys,
+        &cache,
+        &mut damage,
+        options,
+    )?;
+    let ids = open_segments(&segments, &manifest, &ids, writable, options).map_err(io)?;
     let mut replayed = replay(
         &segments,
         expected.drive,
         &ids,
         manifest.replay,
         writable,
-        |batch, segment, offset| state.apply(batch, segment, offset).is_some(),
+        |batch, segment, offset| {
+            options.record_progress();
+            state.apply(batch, segment, offset).is_some()
+        },
     )
     .map_err(io)?;
+    options.record_progress();
     let damage = damage.or(replayed.damage);
     check_damage_policy(&root, options, damage)?;
     let behind = skip_to_expected_position(&mut replayed.end.next_batch, options);
@@ -141,6 +159,7 @@ pub(super) fn open(
     let end = replayed.end;
     let active = prepare_active_segment(&segments, &reserve, replayed, writable).map_err(io)?;
     open_damaged_segments(&segments, &manifest, &ids).map_err(io)?;
+    options.record_progress();
     state.update_live_bytes(&segments);
     let files = OpenedFiles {
         root,
@@ -154,6 +173,7 @@ pub(super) fn open(
     let is_damaged = damage.is_some();
     shared.tasks.with_state(|tasks| tasks.damaged = is_damaged);
     let committer_init = active.map(|active| state.into_committer_init(&shared, active, end));
+    options.record_progress();
     super::usage::load(&shared, manifest.replay);
     let checkpointer = Checkpointer::new(Arc::clone(&shared), manifests, runs, cache, manifest);
     Ok(RecoveredDrive {
@@ -257,10 +277,12 @@ fn open_runs(
     run_keys: &RunKeys,
     cache: &Arc<BlockCache>,
     damage: &mut Option<&'static str>,
+    options: &Options,
 ) -> Result<Vec<Arc<Run>>, Error> {
     let mut runs = Vec::new();
     let mut lost = HashSet::new();
     for meta in &manifest.runs {
+        options.record_progress();
         match Run::open(
             &run_path(directory, meta.id),
             meta,
@@ -308,6 +330,7 @@ fn open_segments(
     manifest: &Manifest,
     ids: &[u64],
     writable: bool,
+    options: &Options,
 ) -> io::Result<Vec<u64>> {
     let replay_start = manifest.replay.segment;
     let listed: BTreeMap<u64, _> = manifest
@@ -316,6 +339,7 @@ fn open_segments(
         .map(|state| (state.id, state))
         .collect();
     for id in ids.iter().copied().filter(|id| *id < replay_start) {
+        options.record_progress();
         match listed.get(&id) {
             Some(state) => segments.open_immutable(id, state.live, state.used, state.last_batch)?,
             // Garbage-collected, but not removed before the server stopped.
@@ -580,6 +604,7 @@ impl RecoveryState {
             watermarks: RwLock::new(self.watermarks.clone()),
             unsynced_watermarks: Mutex::default(),
             queue: super::queue::Queue::default(),
+            prune_backlog: Mutex::default(),
             health: Health::new(self.rebuild_state, !writable, options.limits.max_timeouts),
             tasks: BackgroundTasks::default(),
             counters: super::stats::Counters::default(),
@@ -637,10 +662,21 @@ impl RecoveryState {
                 continue;
             }
             if self.watermarks.covers(slot, seq) {
-                to_prune.push(record_key);
+                to_prune.push(record_key.into());
             } else {
-                prune_queue.push(slot, seq, Arc::new(record_key));
+                prune_queue.push(slot, seq, record_key.into());
             }
+        }
+        // A key with many new versions is read once.
+        to_prune.sort_unstable();
+        to_prune.dedup();
+        let uncommitted = shared.shards.load_markers(end.next_batch);
+        if !uncommitted.is_empty() {
+            let (reply_tx, _) = tokio::sync::oneshot::channel();
+            shared.queue.push(super::queue::Job::AddOrphanCandidates(
+                uncommitted,
+                reply_tx,
+            ));
         }
         if !to_prune.is_empty() {
             shared.queue.push(super::queue::Job::Prune(to_prune));

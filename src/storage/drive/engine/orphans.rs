@@ -1,113 +1,289 @@
 //! Removes orphans: unreferenced shard files left by crashes, lost commits and failed unlinks.
+//!
+//! A batch lists the files that it may have made unreferenced in the metadata KV. So do startup,
+//! for the files of an interrupted batch, and the full sweep. These are only candidates:
+//! [`remove_if_orphan`] alone decides whether one is removed.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use types::{DataId, DataLocation};
 
+use super::committer::{Committer, LogSpace};
+use super::compactor::{remove_obsolete_files, run_job};
 use super::entry::RebuildState;
+use super::keys;
+use super::queue::Job;
+use super::segment::WritePurpose;
 use super::shared::{EngineState, ReadExtent};
-use crate::api::Error;
-use crate::files::{ShardFileEntry, ShardFileIter};
+use super::sweep::Sweep;
+use crate::api::{Error, MetaWrite};
+use crate::files::{ShardFileId, decode_file_ids, encode_file_ids, fan_out};
 use crate::index::ReadMode;
 use crate::record_key::RecordKey;
 
+/// The prefix of the candidate lists' keys. The batch number follows in 16 hexadecimal digits.
+const KEY_PREFIX: &str = "drive/orphans/";
+/// Upper bound on the size of a list's log entry, excluding its value.
+const LIST_OVERHEAD: usize = 128;
+/// A batch with a longer list requests a full sweep instead.
+const MAX_LIST_BYTES: usize = 4 << 20;
+/// Lists that are checked and deleted together.
+const MAX_PAGE_LISTS: usize = 2048;
+/// No further list is loaded once this many candidates are in memory.
+const MAX_PAGE_FILES: usize = 1 << 14;
 /// Younger files are kept unless they predate this startup, because a retried commit can still use
 /// them.
 const MIN_ORPHAN_AGE: Duration = Duration::from_secs(2 * 3600);
-/// Time between sweeps over all shard files.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 3600);
-/// Delay of the first sweep after a crash, which loses the list of files awaiting removal.
-const DELAY_AFTER_CRASH: Duration = Duration::from_secs(30);
-/// Minimum pause after each file, to limit the effect on client requests.
-const MIN_PAUSE: Duration = Duration::from_millis(2);
-/// How long to wait for the current batch. After a timeout the file is left for the next sweep.
+/// Delay of the check after startup or a new candidate. Many removals then share a directory sync.
+const CHECK_DELAY: Duration = Duration::from_secs(30);
+/// Delay before the candidates that were pinned, too young or undecidable are checked again.
+const RETRY_DELAY: Duration = MIN_ORPHAN_AGE;
+/// Minimum time between two full sweeps.
+const MIN_SWEEP_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+/// How long the collector works before it pauses for as long.
+const TIME_SLICE: Duration = Duration::from_millis(50);
+/// How long to wait for the current batch. After a timeout the file is left for the next check.
 const BATCH_LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sweeps the shard files one per step, because a sweep takes hours and shares the compactor
-/// thread.
-pub(super) struct OrphanSweeper<'a> {
-    shared: &'a EngineState,
-    opened: Instant,
-    walk: Option<ShardFileIter<'a>>,
-    /// When to check the next file or start the next sweep.
-    due: Instant,
+impl Committer {
+    /// Adds the list of the batch's orphan candidates as its last entry. If it does not fit, a full
+    /// sweep replaces it, so that a full drive can still delete.
+    pub(super) fn prepare_orphan_candidates(&mut self, space: LogSpace) {
+        let pending = &self.pending;
+        let value = encode_file_ids(
+            pending
+                .obsolete_files
+                .iter()
+                .chain(&pending.orphan_candidates),
+        );
+        if value.is_empty() {
+            return;
+        }
+        let body_len = pending.buffer.len() + LIST_OVERHEAD + value.len();
+        let fits = value.len() <= MAX_LIST_BYTES
+            && self
+                .log
+                .fits(self.log.batch_len(body_len), WritePurpose::Maintenance);
+        let write = MetaWrite {
+            key: format!("{KEY_PREFIX}{:016x}", self.log.end().next_batch).into(),
+            value: Some(value.into()),
+        };
+        if !fits || self.prepare_meta(&[write], space).is_err() {
+            self.shared.shards.request_sweep();
+        }
+    }
 }
 
-impl<'a> OrphanSweeper<'a> {
-    pub(super) fn new(shared: &'a EngineState, crashed: bool) -> Self {
+/// The candidate lists that are being checked.
+#[derive(Default)]
+struct CandidatePage {
+    /// The unchecked files, each with the key of its list.
+    files: Vec<(ShardFileId, Bytes)>,
+    /// The keys of the lists that have no undecided file so far.
+    finished: BTreeSet<Bytes>,
+    /// The directories to sync before those lists are deleted.
+    fan_outs: BTreeSet<u8>,
+    /// Whether no list followed when the page was loaded.
+    is_last: bool,
+}
+
+/// Checks candidates and runs full sweeps in small steps, because it shares the compactor thread.
+pub(super) struct OrphanCollector<'a> {
+    shared: &'a EngineState,
+    opened: Instant,
+    /// When the next step is due, if there is work.
+    due: Option<Instant>,
+    /// When to start again at the first list.
+    retry_at: Option<Instant>,
+    /// The lowest index key of the lists that have not been loaded.
+    next_list: Vec<u8>,
+    page: Option<CandidatePage>,
+    sweep: Option<Sweep>,
+    sweep_not_before: Instant,
+    sweep_memory: usize,
+}
+
+impl<'a> OrphanCollector<'a> {
+    pub(super) fn new(shared: &'a EngineState, sweep_memory: usize) -> Self {
         let opened = Instant::now();
+        // Startup has just read these blocks, so a drive without candidates can stay idle.
+        let prefix = keys::meta_key(KEY_PREFIX.as_bytes());
+        let iter = shared.tree().iter_from(&prefix);
+        let is_empty = iter.is_ok_and(|mut iter| iter.next_with_prefix(&prefix) == Ok(None));
         Self {
             shared,
             opened,
-            walk: None,
-            due: opened
-                + if crashed {
-                    DELAY_AFTER_CRASH
-                } else {
-                    SWEEP_INTERVAL
-                },
+            due: (!is_empty).then_some(opened + CHECK_DELAY),
+            retry_at: None,
+            next_list: Vec::new(),
+            page: None,
+            sweep: None,
+            sweep_not_before: opened,
+            sweep_memory,
         }
     }
 
     /// Returns the time until the next step is due.
     pub(super) fn time_until_due(&self) -> Duration {
-        self.due.saturating_duration_since(Instant::now())
+        self.due.map_or(Duration::MAX, |due| {
+            due.saturating_duration_since(Instant::now())
+        })
     }
 
-    /// Performs the next step if it is due. Returns `true` if a new sweep started.
-    pub(super) fn step(&mut self) -> bool {
+    /// Works for one time slice if that is due. Otherwise it performs no I/O.
+    pub(super) fn poll(&mut self) {
         let started = Instant::now();
-        if started < self.due {
-            return false;
-        }
-        // A rebuilding drive may have lost records, so unreferenced files are not necessarily
-        // orphans.
-        if self.shared.health.rebuild_state() == RebuildState::Rebuilding {
-            self.due = started + DELAY_AFTER_CRASH;
-            return false;
-        }
-        let Some(walk) = &mut self.walk else {
-            self.walk = Some(self.shared.shards.walk());
-            return true;
-        };
-        let min_age = MIN_ORPHAN_AGE.min(self.opened.elapsed());
-        match walk
-            .next()
-            .map(|file| remove_if_orphan(self.shared, &file?, min_age))
-        {
-            Some(Ok(())) => {}
-            Some(Err(error)) => {
-                tracing::debug!(%error, "failed to check whether a shard file is orphaned")
+        if self.due.is_some_and(|due| due <= started) {
+            let mut has_more = true;
+            while has_more && started.elapsed() < TIME_SLICE {
+                has_more = self.step();
             }
-            None => self.walk = None,
+            self.due = has_more.then(|| Instant::now() + started.elapsed());
         }
-        let pause = started.elapsed().max(MIN_PAUSE);
-        self.due = Instant::now() + self.walk.as_ref().map_or(SWEEP_INTERVAL, |_| pause);
-        false
+        if self
+            .retry_at
+            .take_if(|retry_at| *retry_at <= started)
+            .is_some()
+        {
+            self.next_list.clear();
+            self.set_has_candidates(true);
+        }
+        if self.is_sweep_due()
+            || self
+                .shared
+                .tasks
+                .with_state(|tasks| tasks.has_orphan_candidates)
+        {
+            self.due.get_or_insert(started + CHECK_DELAY);
+        }
+    }
+
+    fn set_has_candidates(&self, has_candidates: bool) {
+        self.shared
+            .tasks
+            .with_state(|tasks| tasks.has_orphan_candidates = has_candidates);
+    }
+
+    fn is_sweep_due(&self) -> bool {
+        self.shared.shards.sweep_requests() > 0 && self.sweep_not_before <= Instant::now()
+    }
+
+    /// Performs one step, and returns whether more work remains.
+    fn step(&mut self) -> bool {
+        let shared = self.shared;
+        if !may_remove_orphans(shared) {
+            self.sweep = None;
+            self.set_has_candidates(true);
+            return false;
+        }
+        if !self.is_sweep_due() {
+            return self.check_candidates().unwrap_or_else(|error| {
+                tracing::debug!(%error, "failed to check for orphaned shard files");
+                self.retry_at.get_or_insert(Instant::now() + RETRY_DELAY);
+                false
+            });
+        }
+        let sweep = self
+            .sweep
+            .get_or_insert_with(|| Sweep::new(shared, self.sweep_memory));
+        match sweep.step(shared) {
+            Ok(true) => return true,
+            Ok(false) => tracing::debug!("finished the sweep for orphaned shard files"),
+            Err(error) => tracing::info!(%error, "postponed the sweep for orphaned shard files"),
+        }
+        self.sweep = None;
+        self.sweep_not_before = Instant::now() + MIN_SWEEP_INTERVAL;
+        true
+    }
+
+    /// Checks one file, syncs one directory, or deletes the finished lists of a page.
+    fn check_candidates(&mut self) -> Result<bool, Error> {
+        let shared = self.shared;
+        let mut page = self.page.take().map_or_else(|| self.load_page(), Ok)?;
+        if let Some((file, list)) = page.files.pop() {
+            let min_age = MIN_ORPHAN_AGE.min(self.opened.elapsed());
+            if remove_if_orphan(shared, file, min_age) == Ok(true) {
+                page.fan_outs.insert(fan_out(file.0));
+            } else {
+                page.finished.remove(&list);
+                self.retry_at.get_or_insert(Instant::now() + RETRY_DELAY);
+            }
+        } else if let Some(fan_out) = page.fan_outs.pop_first() {
+            shared.shards.sync_removals(fan_out)?;
+        } else {
+            if !page.finished.is_empty() {
+                let deletions = page
+                    .finished
+                    .into_iter()
+                    .map(|key| MetaWrite { key, value: None });
+                run_job(shared, |reply_tx| Job::Meta(deletions.collect(), reply_tx))?;
+            }
+            return Ok(!page.is_last);
+        }
+        self.page = Some(page);
+        Ok(true)
+    }
+
+    fn load_page(&mut self) -> Result<CandidatePage, Error> {
+        self.set_has_candidates(false);
+        let prefix = keys::meta_key(KEY_PREFIX.as_bytes());
+        let start = std::cmp::max(&self.next_list, &prefix);
+        let mut iter = self.shared.tree().iter_from(start)?;
+        let mut page = CandidatePage::default();
+        while page.finished.len() < MAX_PAGE_LISTS && page.files.len() < MAX_PAGE_FILES {
+            let Some((key, value)) = iter.next_with_prefix(&prefix)? else {
+                page.is_last = true;
+                break;
+            };
+            self.next_list = [key, &[0]].concat();
+            let list = Bytes::copy_from_slice(keys::meta_name(key).unwrap_or_default());
+            let files = decode_file_ids(keys::parse_meta(value).unwrap_or_default());
+            page.files
+                .extend(files.into_iter().map(|file| (file, list.clone())));
+            page.finished.insert(list);
+        }
+        // This saves reading the headers of the newest candidates.
+        remove_obsolete_files(self.shared);
+        Ok(page)
     }
 }
 
-/// Removes a published file if it is at least `min_age` old and no record refers to it.
+/// A rebuilding drive may have lost records, so its unreferenced files are not necessarily orphans.
+fn may_remove_orphans(shared: &EngineState) -> bool {
+    shared.health.rebuild_state() == RebuildState::InSync && shared.health.check_write().is_ok()
+}
+
+/// Removes a published file if it is at least `min_age` old and no record refers to it. Returns
+/// `false` if it must be checked again later.
 fn remove_if_orphan(
     shared: &EngineState,
-    file: &ShardFileEntry,
+    file: ShardFileId,
     min_age: Duration,
-) -> Result<(), Error> {
-    let data = file.data;
-    let generation = file.generation;
-    if let Ok(header) = &file.header
-        && header.age >= min_age
+) -> Result<bool, Error> {
+    let (data, generation) = file;
+    let header = match shared.shards.read_info(file) {
+        // A file with a damaged header stays, because its record key is unknown.
+        Err(Error::Missing | Error::Corrupt(_)) => return Ok(true),
+        header => header?,
+    };
+    if !is_orphan(shared, data, generation, &header.record_key)? {
+        return Ok(true);
+    }
+    if header.age >= min_age
         && !shared.pins.is_pinned(data)
-        && is_orphan(shared, data, generation, &header.record_key)?
         // Check again with no commit in progress, so that safety does not depend on the clock.
         && let Some(_batch) = shared.batch_lock.try_lock_for(BATCH_LOCK_TIMEOUT)
         && is_orphan(shared, data, generation, &header.record_key)?
+        && may_remove_orphans(shared)
     {
         tracing::debug!(%data, generation, "removing orphaned shard file");
         shared.shards.remove(data, generation)?;
-        shared.obsolete_files.lock().remove(&(data, generation));
+        shared.obsolete_files.lock().remove(&file);
+        return Ok(true);
     }
-    Ok(())
+    Ok(false)
 }
 
 fn is_orphan(
@@ -165,12 +341,14 @@ fn is_referenced(
 mod tests {
     use std::sync::Arc;
 
-    use bytes::Bytes;
     use types::{BucketId, ObjectKey};
 
-    use super::super::tests::{commit, formatted_dir, open_drive, runtime, seq_at, test_key};
+    use super::super::LocalDrive;
+    use super::super::tests::{
+        commit, commit_file, discard_of, formatted_dir, open_drive, runtime, seq_at, test_key,
+    };
     use super::*;
-    use crate::api::{Drive, Record};
+    use crate::api::{Commit, Drive, Record};
 
     #[test]
     fn removes_only_old_unreferenced_files_between_batches() {
@@ -210,24 +388,140 @@ mod tests {
         let shared = &drive.shared;
         let remaining =
             || Vec::from_iter(ids.iter().map(|data| shared.shards.len(*data, 0).is_ok()));
-        let sweep = |mut sweeper: OrphanSweeper<'_>| {
-            assert!(!sweeper.step() && sweeper.time_until_due() <= DELAY_AFTER_CRASH);
-            while sweeper.time_until_due() <= DELAY_AFTER_CRASH {
-                sweeper.due = Instant::now();
-                sweeper.step();
-            }
+        let collect = |opened| {
+            shared.shards.request_sweep();
+            let mut collector = OrphanCollector::new(shared, 0);
+            collector.opened = opened;
+            while collector.step() {}
         };
-        let opened = Instant::now().checked_sub(Duration::from_secs(10)).unwrap();
-        sweep(OrphanSweeper {
-            opened,
-            ..OrphanSweeper::new(shared, true)
-        });
+        collect(Instant::now().checked_sub(Duration::from_secs(60)).unwrap());
         assert_eq!(remaining(), [true; 3], "recent files are kept");
+        assert_eq!(
+            candidates(&drive),
+            [(ids[2], 0)],
+            "only suspects are opened"
+        );
         let batch = shared.batch_lock.lock();
-        sweep(OrphanSweeper::new(shared, true));
+        assert_eq!(
+            remove_if_orphan(shared, (ids[2], 0), Duration::ZERO),
+            Ok(false)
+        );
         assert_eq!(remaining(), [true; 3]);
         drop(batch);
-        sweep(OrphanSweeper::new(shared, true));
+        let all = ids.iter().map(|data| (*data, 0)).collect();
+        run_job(shared, |reply_tx| Job::AddOrphanCandidates(all, reply_tx)).unwrap();
+        collect(Instant::now());
         assert_eq!(remaining(), [true, true, false]);
+        assert_eq!(candidates(&drive), []);
+    }
+
+    fn candidates(drive: &LocalDrive) -> Vec<ShardFileId> {
+        let lists = drive.shared.read_meta(KEY_PREFIX.as_bytes()).unwrap();
+        lists
+            .iter()
+            .flat_map(|(_, list)| decode_file_ids(list))
+            .collect()
+    }
+
+    /// Runs the collector, and returns the files that remain.
+    fn collect_all(drive: &LocalDrive) -> Vec<ShardFileId> {
+        let mut collector = OrphanCollector::new(&drive.shared, 0);
+        while collector.step() {}
+        let list = |number| drive.shared.shards.list_fan_out(number).unwrap();
+        (0..=u8::MAX).flat_map(list).collect()
+    }
+
+    fn put_file(drive: &LocalDrive, sequence: u64) -> (Commit, ShardFileId) {
+        let key = sequence.to_string();
+        let commit = runtime().block_on(commit_file(drive, &key, sequence, DataLocation::File));
+        let file = (commit.record.header.data_id, 0);
+        (commit, file)
+    }
+
+    #[test]
+    fn crash_leaves_only_pending_removals_and_last_batch_to_check() {
+        let dir = formatted_dir();
+        let drive = open_drive(dir.path());
+        let [(_, live), (discarded, pinned), (_, healed)] =
+            [1, 2, 3].map(|sequence| put_file(&drive, sequence));
+        let reader = drive.read_shards([pinned.0, healed.0].into());
+        runtime()
+            .block_on(drive.discard(discard_of(&discarded)))
+            .unwrap();
+        put_file(&drive, 3);
+        assert_eq!(collect_all(&drive).len(), 4, "pinned files are kept");
+        drive.flush();
+        // The last batch publishes its file, but does not reach the log.
+        let log = dir.path().join("index/log/0000000000000001.log");
+        let before = std::fs::read(&log).unwrap();
+        let (_, uncommitted) = put_file(&drive, 4);
+        drive.abandon();
+        drop(reader);
+        std::fs::write(&log, before).unwrap();
+
+        let drive = open_drive(dir.path());
+        runtime().block_on(drive.probe_write()).unwrap();
+        assert_eq!(drive.shared.shards.sweep_requests(), 0);
+        assert_eq!(candidates(&drive), [pinned, healed, uncommitted]);
+        assert_eq!(collect_all(&drive), [live, (healed.0, 1)]);
+        drive.abandon();
+        let drive = open_drive(dir.path());
+        runtime().block_on(drive.probe_write()).unwrap();
+        assert_eq!(candidates(&drive), []);
+    }
+
+    #[test]
+    fn file_kept_by_discard_is_removed_if_no_record_refers_to_it() {
+        let dir = formatted_dir();
+        let drive = open_drive(dir.path());
+        let (commit, file) = put_file(&drive, 1);
+        let mut discard = discard_of(&commit);
+        discard.keep = [file.0].into();
+        runtime().block_on(drive.discard(discard)).unwrap();
+        assert_eq!(candidates(&drive), [file]);
+        assert_eq!(collect_all(&drive), []);
+    }
+
+    #[test]
+    fn sweep_runs_once_after_rebuild_even_if_drive_restarts() {
+        let dir = formatted_dir();
+        let drive = open_drive(dir.path());
+        let (_, live) = put_file(&drive, 1);
+        runtime().block_on(async {
+            for data in [7, 255].map(|byte| DataId::from_bytes([byte; 16])) {
+                let stager = drive.stage(data, test_key("lost")).await.unwrap();
+                stager.finish().await.unwrap();
+                drive.shared.shards.publish(data, 0).unwrap();
+            }
+        });
+        assert_eq!(collect_all(&drive).len(), 3, "no sweep was requested");
+        let set_state = |state| runtime().block_on(drive.set_rebuild_state(state)).unwrap();
+        set_state(RebuildState::Rebuilding);
+        let lost = (DataId::from_bytes([7; 16]), 0);
+        assert_eq!(
+            remove_if_orphan(&drive.shared, lost, Duration::ZERO),
+            Ok(false)
+        );
+        set_state(RebuildState::InSync);
+        drive.abandon();
+        let drive = open_drive(dir.path());
+        assert_eq!(collect_all(&drive), [live]);
+        drive.abandon();
+        assert_eq!(open_drive(dir.path()).shared.shards.sweep_requests(), 0);
+    }
+
+    #[test]
+    fn dropping_unreadable_record_requests_sweep() {
+        let dir = formatted_dir();
+        let drive = open_drive(dir.path());
+        let commit = runtime().block_on(commit_file(&drive, "parts", 1, DataLocation::Parts));
+        drive.make_log_unreadable();
+        drive.shared.shards.request_sweep();
+        assert_eq!(collect_all(&drive).len(), 1, "unreadable is not absent");
+        runtime()
+            .block_on(drive.discard(discard_of(&commit)))
+            .unwrap();
+        assert_eq!(drive.shared.shards.sweep_requests(), 1);
+        assert_eq!(collect_all(&drive), []);
     }
 }

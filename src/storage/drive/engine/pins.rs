@@ -102,7 +102,7 @@ impl Drop for PinnedFiles {
 
 impl EngineState {
     /// Returns the generations of `files` that await removal.
-    fn obsolete_generations(&self, files: &[DataId]) -> Vec<(DataId, u32)> {
+    pub(super) fn obsolete_generations(&self, files: &[DataId]) -> Vec<(DataId, u32)> {
         let obsolete_files = self.obsolete_files.lock();
         if obsolete_files.is_empty() {
             return Vec::new();

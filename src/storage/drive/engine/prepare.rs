@@ -3,18 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use types::{DataId, DataLocation, RecordKind, SequenceNumber, VersionId};
+use types::{DataId, DataLocation, RecordKind, SequenceNumber, Slot, VersionId};
 
 use super::committer::{Change, Committer, LogSpace, MAX_DROP_BYTES, MAX_FILE_REMOVALS};
 use super::entry::{self, RebuildState};
 use super::index_value::{self, IndexValue, LogLocation, RECORD_HEADER_LEN};
 use super::keys;
 use super::log_record::{self, FreedSpace, RecordExtent};
+use super::prefetch::visit_parts;
 use super::queue::MovedRecord;
-use super::shared::ReadExtent;
+use super::scope::{RecordScope, may_share_files};
+use super::stats::Counters;
 use super::tree::{encode_descending, is_record_of};
 use crate::api::{Commit, Discard, Error, Fence, MetaWrite, NO_SHARD, Record, WatermarkUpdate};
-use crate::index::ReadMode;
 use crate::record_key::{KeySpace, RecordKey};
 
 /// Upper bound on the size of a drop entry, excluding its record key.
@@ -51,8 +52,8 @@ impl Committer {
         slots.sort_unstable();
         slots.dedup();
         for slot in slots {
-            for record_key in self.prune_queue.take_committed(slot, &self.watermarks) {
-                self.prune_superseded(&record_key);
+            for scope in self.prune_queue.take_committed(slot, &self.watermarks) {
+                self.prune_or_defer(&scope, 0);
             }
         }
     }
@@ -96,16 +97,19 @@ impl Committer {
         self.shared.root.raise_level(record.format_level())?;
         let seq = record.header.seq;
         let hash = self.shared.run_keys.filter_hash(record_key.as_bytes());
-        let is_newest = self
-            .max_seq
-            .get(fence.slot.index())
-            .is_some_and(|max_seq| seq > *max_seq);
+        let is_newest = self.is_newest(fence.slot, seq);
+        let scope = RecordScope::of_record(&record_key, &record.header);
         let mut replaces = None;
         if !is_newest {
-            replaces = self.check_duplicate(&record_key, &record)?;
+            replaces = self.check_duplicate(&scope, &record)?;
         }
         if inline != Some(NO_SHARD) {
-            self.publish(&record)?;
+            let earlier = self.pending.new_files.len();
+            if let Err(error) = self.publish(&record) {
+                let published = self.pending.new_files.iter().skip(earlier);
+                self.pending.orphan_candidates.extend(published);
+                return Err(error);
+            }
         } else if replaces.is_some() {
             return Ok(());
         }
@@ -138,14 +142,19 @@ impl Committer {
         self.pending.commits += 1;
         self.put_queue_changes(&queued, &[]);
         if may_supersede && (!is_newest || self.watermarks.covers(fence.slot, seq)) {
-            self.prune_superseded(&record_key);
+            self.prune_superseded(&scope);
         }
         if may_supersede && !self.watermarks.covers(fence.slot, seq) {
-            self.pending
-                .prune_candidates
-                .push((fence.slot, seq, record_key));
+            self.pending.prune_candidates.push((fence.slot, seq, scope));
         }
         Ok(())
+    }
+
+    /// Returns whether `seq` is higher than all that the slot has received.
+    pub(super) fn is_newest(&self, slot: Slot, seq: SequenceNumber) -> bool {
+        self.max_seq
+            .get(slot.index())
+            .is_some_and(|max_seq| seq > *max_seq)
     }
 
     fn location(&self, written: RecordExtent) -> LogLocation {
@@ -174,11 +183,11 @@ impl Committer {
     /// different record has the same sequence number.
     fn check_duplicate(
         &self,
-        record_key: &RecordKey,
+        scope: &RecordScope,
         record: &Record,
     ) -> Result<Option<FreedSpace>, Error> {
         // Skip the comparison if the index is unreadable, so that heal can rewrite the record.
-        let records = self.load_records(record_key).unwrap_or_default();
+        let (records, _) = self.load_scope(scope).unwrap_or_default();
         let Some(indexed) = records
             .iter()
             .find(|indexed| indexed.value.header.seq == record.header.seq)
@@ -196,9 +205,7 @@ impl Committer {
             }
             Some(_) => {}
             None => {
-                let bytes = self
-                    .shared
-                    .read_log(indexed.value.location, ReadExtent::RecordOnly);
+                let bytes = self.read_log(indexed.value.location);
                 if let Ok(bytes) = &bytes
                     && let Ok(existing) = bytes.decrypt(&self.shared.log_keys, &indexed.value)
                     && !existing.metadata().is_empty()
@@ -248,20 +255,30 @@ impl Committer {
             .lock()
             .contains(&(data, generation))
             || self.pending.obsolete_files.contains(&(data, generation));
-        !is_obsolete && self.shared.shards.len(data, generation).is_ok()
+        let was_open = self.shared.shards.is_open(data, generation);
+        let exists = !is_obsolete && self.shared.shards.len(data, generation).is_ok();
+        Counters::add(
+            &self.shared.counters.committer_reads,
+            u64::from(exists && !was_open),
+        );
+        exists
     }
 
     fn publish_file(&mut self, data: DataId) -> Result<(), Error> {
         let shards = Arc::clone(&self.shared.shards);
         let current = self.generation(data)?;
-        let generation = match current {
-            None if shards.len(data, 0) == Err(Error::Missing) => 0,
-            // Never overwrite an existing file, even an orphan.
-            _ => {
-                let last = shards.generations(data)?.last().copied().max(current);
-                last.map_or(0, |last| last + 1)
-            }
-        };
+        // Readers take the highest generation, including those that await removal.
+        let obsolete = self.shared.obsolete_generations(&[data]);
+        let obsolete = obsolete.iter().chain(&self.pending.obsolete_files);
+        let last = obsolete
+            .filter(|file| file.0 == data)
+            .map(|file| file.1)
+            .max()
+            .max(current);
+        // Never overwrite an existing file, even an orphan.
+        let generation = shards.find_free_generation(data, last.map_or(0, |last| last + 1))?;
+        self.pending.new_files.push((data, generation));
+        shards.record_publication(self.log.end().next_batch, &self.pending.new_files);
         let published = shards.publish(data, generation)?;
         self.pending.published.push(published);
         if generation > 0 {
@@ -284,9 +301,7 @@ impl Committer {
         let value = match self.pending_change(&key) {
             Some(Change::Raw(value)) => Some(value.clone()),
             Some(_) => None,
-            None => self
-                .tree
-                .get(&self.shared.run_keys, &key, ReadMode::Point)?,
+            None => self.read_index(|mode| self.tree.get(&self.shared.run_keys, &key, mode))?,
         };
         value
             .map(|value| keys::parse_file(&value).ok_or(malformed))
@@ -304,22 +319,21 @@ impl Committer {
 
     /// Returns the records of a key, newest first, with the pending batch applied.
     pub(super) fn load_records(&self, record_key: &RecordKey) -> Result<Vec<IndexedRecord>, Error> {
+        Ok(self.load_scope(&record_key.clone().into())?.0)
+    }
+
+    /// Like [`Self::load_records`], but may leave out the versions outside `scope`. Also returns
+    /// whether it did.
+    fn load_scope(&self, scope: &RecordScope) -> Result<(Vec<IndexedRecord>, bool), Error> {
+        let record_key = &scope.record_key;
         let bytes = record_key.as_bytes();
-        let mut records = Vec::new();
-        self.tree.visit_records(
-            bytes,
-            None,
-            self.shared.run_keys.filter_hash(bytes),
-            ReadMode::Point,
-            |key, value| {
-                records.push(IndexedRecord {
-                    key: key.to_vec(),
-                    value,
-                    record: None,
-                });
-                true
-            },
-        )?;
+        let loaded = self.read_index(|mode| scope.load(&self.tree, &self.shared.run_keys, mode))?;
+        let with_key = |value: IndexValue| IndexedRecord {
+            key: record_key.index_key(value.header.created_seq, value.header.seq),
+            value,
+            record: None,
+        };
+        let mut records: Vec<_> = loaded.values.into_iter().map(with_key).collect();
         let updates = self.pending.updates.iter();
         let changes = updates.map(|update| (self.pending.key(update), &update.change));
         let mut last = BTreeMap::new();
@@ -334,8 +348,18 @@ impl Committer {
                 records.push(IndexedRecord { key, value, record });
             }
         }
+        if loaded.is_partial {
+            // The pending batch can add other versions, and multipart records.
+            records.retain(|indexed| Some(indexed.value.header.created_seq) == scope.version);
+            if records
+                .iter()
+                .any(|indexed| may_share_files(&indexed.value))
+            {
+                return self.load_scope(&scope.widen());
+            }
+        }
         records.sort_by(|left, right| left.key.cmp(&right.key));
-        Ok(records)
+        Ok((records, loaded.is_partial))
     }
 
     /// Adds metadata KV writes. They have reserved space, because the server cannot start without
@@ -365,6 +389,14 @@ impl Committer {
         Ok(())
     }
 
+    /// Performs any deferred prune of a key, because discarding a record first would uncover those
+    /// that it supersedes. Returns `false` if the discard must wait for the next batch.
+    pub(super) fn prune_before_discard(&mut self, record_key: &RecordKey) -> bool {
+        let deferred = self.pending.deferred_prunes.len();
+        self.prune_superseded(&record_key.clone().into());
+        self.pending.deferred_prunes.len() == deferred
+    }
+
     /// Adds the removals that a discard requests.
     pub(super) fn prepare_discard(
         &mut self,
@@ -388,16 +420,20 @@ impl Committer {
 
     /// Drops the records that a newer committed record of the same version supersedes (commit rule
     /// 6). Drops that do not fit in this batch are deferred.
-    pub(super) fn prune_superseded(&mut self, record_key: &RecordKey) {
+    pub(super) fn prune_superseded(&mut self, scope: &RecordScope) {
+        let record_key = &scope.record_key;
         let budget = MAX_DROP_BYTES.saturating_sub(self.pending.drop_bytes);
         let max_drops = budget / (record_key.as_bytes().len() + DROP_ENTRY_OVERHEAD);
         if max_drops == 0 {
-            return self.pending.deferred_prunes.push(record_key.clone());
+            return self.pending.deferred_prunes.push(scope.clone());
         }
         // If the key is unreadable now, compaction finds it again later.
-        let Ok(records) = self.load_records(record_key) else {
+        let Ok((records, is_partial)) = self.load_scope(scope) else {
             return;
         };
+        if scope.version.is_some() && !is_partial {
+            self.pending.pruned_keys.insert(Arc::clone(record_key));
+        }
         let is_committed = |indexed: &IndexedRecord| {
             self.watermarks
                 .covers(indexed.value.slot, indexed.value.header.seq)
@@ -420,7 +456,7 @@ impl Committer {
                 records.into_iter().partition(is_superseded);
             if removed.len() > max_drops {
                 remaining.extend(removed.drain(max_drops..));
-                self.pending.deferred_prunes.push(record_key.clone());
+                self.pending.deferred_prunes.push(scope.widen());
             }
             let before = self.pending.buffer.len();
             self.remove_records(record_key, &removed, &remaining, &[]);
@@ -444,24 +480,24 @@ impl Committer {
             self.pending.freed.push(freed);
         }
         let Some(files) = self.referenced_files(removed) else {
-            return;
+            return self.shared.shards.request_sweep();
         };
-        let files: Vec<DataId> = files
-            .into_iter()
-            .filter(|data| !keep.contains(data))
-            .collect();
+        let (kept, files): (Vec<DataId>, Vec<DataId>) =
+            files.into_iter().partition(|data| keep.contains(data));
+        // The record that they are kept for may have been dropped already.
+        self.add_orphan_candidates(&kept);
         if files.is_empty() {
             return;
         }
-        // An unreadable record could refer to any of the files, so leave them to the orphan sweep.
+        // An unreadable record could refer to any of the files, so check them again later.
         let Some(mut referenced) = self.referenced_files(remaining) else {
-            return;
+            return self.add_orphan_candidates(&files);
         };
         let is_multipart =
             |indexed: &IndexedRecord| indexed.value.header.location == DataLocation::Parts;
         if record_key.space() == KeySpace::Parts || removed.iter().any(is_multipart) {
             let Ok(part_files) = self.shared_part_files(record_key) else {
-                return;
+                return self.add_orphan_candidates(&files);
             };
             referenced.extend(part_files);
         }
@@ -488,12 +524,13 @@ impl Committer {
             let value = index_value::decode_value(key, value);
             files.extend(value.map(|value| value.header.data_id));
         };
-        let mut iter = self.tree.iter_from(&prefix)?;
-        while let Some((key, value)) = iter.next_with_prefix(&prefix)? {
-            if self.pending_change(key).is_none() {
-                add_file(key, value);
-            }
-        }
+        self.read_index(|mode| {
+            visit_parts(&self.tree, &prefix, mode, |key, value| {
+                if self.pending_change(key).is_none() {
+                    add_file(key, value);
+                }
+            })
+        })?;
         for update in &self.pending.updates {
             let key = self.pending.key(update);
             if let Some(Change::Put(value, _)) = self
@@ -506,9 +543,21 @@ impl Committer {
         Ok(files)
     }
 
+    fn add_orphan_candidates(&mut self, files: &[DataId]) {
+        for data in files.iter().copied() {
+            match self.generation(data) {
+                Ok(generation) => self
+                    .pending
+                    .orphan_candidates
+                    .push((data, generation.unwrap_or(0))),
+                Err(_) => self.shared.shards.request_sweep(),
+            }
+        }
+    }
+
     fn schedule_file_removal(&mut self, data: DataId) {
         let Ok(generation) = self.generation(data) else {
-            return;
+            return self.shared.shards.request_sweep();
         };
         // If the batch has no space for the entry, a few bytes leak in the index, which is
         // harmless.
@@ -532,10 +581,7 @@ impl Committer {
                 (DataLocation::File, None) => files.push(indexed.value.header.data_id),
                 (_, Some(record)) => files.extend(record.files.iter().copied()),
                 (DataLocation::Parts, None) => {
-                    let bytes = self
-                        .shared
-                        .read_log(indexed.value.location, ReadExtent::RecordOnly)
-                        .ok()?;
+                    let bytes = self.read_log(indexed.value.location).ok()?;
                     files.extend(
                         bytes
                             .decrypt(&self.shared.log_keys, &indexed.value)
@@ -566,9 +612,9 @@ impl Committer {
             let current = match update.map(|update| &update.change) {
                 Some(Change::Put(value, ..)) => Some(value.to_vec()),
                 Some(_) => None,
-                None => self
-                    .tree
-                    .get(&self.shared.run_keys, &moved.key, ReadMode::Point)?,
+                None => {
+                    self.read_index(|mode| self.tree.get(&self.shared.run_keys, &moved.key, mode))?
+                }
             };
             let Some(current) =
                 current.filter(|value| index_value::decode_location(value) == Some(moved.location))
@@ -609,6 +655,10 @@ impl Committer {
             return Err(Error::Corrupt(
                 "records were lost after the rebuild started",
             ));
+        }
+        // Every loss of records leads to a rebuild, and may have left their files behind.
+        if self.shared.health.rebuild_state() == RebuildState::Rebuilding {
+            self.shared.shards.request_sweep();
         }
         entry::put_rebuild_state(&mut self.pending.buffer, rebuild_state);
         self.pending.rebuild_state = Some(rebuild_state);

@@ -1,6 +1,6 @@
 //! The job queue of a drive's committer.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
@@ -10,9 +10,11 @@ use types::RecordKind;
 use super::entry::RebuildState;
 use super::index_value::LogLocation;
 use super::queue_entries;
+use super::scope::RecordScope;
 use super::segment::WritePurpose;
 use crate::api::{Commit, CommitAck, Discard, Error, Fence, MetaWrite};
 use crate::encryption::MAC_LEN;
+use crate::files::ShardFileId;
 use crate::queue_entry::QueueWrite;
 use crate::record_key::RecordKey;
 
@@ -58,7 +60,11 @@ pub(super) enum Job {
     /// Changes the drive's rebuild state.
     SetRebuildState(RebuildState, ReplySender<()>),
     /// Drops the superseded records of these keys.
-    Prune(Vec<RecordKey>),
+    Prune(Vec<RecordScope>),
+    /// Like `Prune`, for keys that have been prefetched the given number of times.
+    PruneLoaded(Vec<(RecordScope, u8)>, ReplySender<()>),
+    /// Lists shard files that may be orphans.
+    AddOrphanCandidates(Vec<ShardFileId>, ReplySender<()>),
     /// Writes the pending commit watermarks.
     Sync(Force, ReplySender<()>),
     /// Freezes the active memtable.
@@ -109,6 +115,8 @@ impl Job {
             Self::RaiseFence(..)
             | Self::SetRebuildState(..)
             | Self::Prune(_)
+            | Self::PruneLoaded(..)
+            | Self::AddOrphanCandidates(..)
             | Self::Sync(..)
             | Self::Freeze(_) => FENCE_ENTRY_BYTES,
         }
@@ -143,6 +151,8 @@ impl Job {
             Self::Move(..)
             | Self::WriteQueue(..)
             | Self::SetRebuildState(..)
+            | Self::PruneLoaded(..)
+            | Self::AddOrphanCandidates(..)
             | Self::Sync(..)
             | Self::Freeze(_)
             | Self::Prune(_) => true,
@@ -160,6 +170,8 @@ impl Job {
             | Self::WriteQueue(_, reply_tx)
             | Self::Move(_, reply_tx)
             | Self::SetRebuildState(_, reply_tx)
+            | Self::PruneLoaded(_, reply_tx)
+            | Self::AddOrphanCandidates(_, reply_tx)
             | Self::Sync(_, reply_tx)
             | Self::Freeze(reply_tx) => reply_tx.send(Err(error)).is_err(),
             Self::Prune(_) => false,
@@ -170,6 +182,9 @@ impl Job {
 /// A size-limited FIFO queue of jobs, in which metadata writes overtake object commits.
 ///
 /// The Raft log is stored as metadata, and elections and lease grants wait for it.
+///
+/// The committer parks a job while its data is prefetched. Jobs for the same object key, including
+/// its uploads and parts, keep their order.
 #[derive(Default)]
 pub(super) struct Queue {
     state: Mutex<QueueState>,
@@ -179,8 +194,47 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct QueueState {
     jobs: VecDeque<(Job, usize)>,
+    /// The size of the queued and the parked jobs.
     bytes: usize,
     closed: Option<Arc<str>>,
+    /// The parked jobs and their sizes, by object key.
+    parked: HashMap<Vec<u8>, Vec<(Job, usize)>>,
+    /// The keys in `parked` whose prefetch has ended.
+    prefetched: Vec<Vec<u8>>,
+    /// The object keys whose first job in `jobs` has been prefetched.
+    resumed: HashSet<Vec<u8>>,
+}
+
+impl QueueState {
+    /// Queues a job before all others, except metadata writes.
+    fn push_urgent(&mut self, job: (Job, usize)) {
+        let jobs = self.jobs.iter();
+        let position = jobs
+            .take_while(|(job, _)| matches!(job, Job::Meta(..)))
+            .count();
+        self.jobs.insert(position, job);
+    }
+
+    /// Queues the prefetched jobs again. This is done only between batches, because the current
+    /// batch could hold a later job for the same key.
+    fn unpark(&mut self) {
+        while let Some(key) = self.prefetched.pop() {
+            for job in self.parked.remove(&key).into_iter().flatten().rev() {
+                self.push_urgent(job);
+            }
+            self.resumed.insert(key);
+        }
+    }
+}
+
+/// The position of a job among those for its object key.
+pub(super) enum Turn {
+    /// No earlier job is parked.
+    First,
+    /// An earlier job is parked.
+    Blocked,
+    /// The job has been parked and prefetched.
+    Resumed,
 }
 
 impl Queue {
@@ -200,15 +254,39 @@ impl Queue {
             return job.reject(error);
         }
         state.bytes += bytes;
-        let position = if is_urgent {
-            let jobs = state.jobs.iter();
-            jobs.take_while(|(job, _)| matches!(job, Job::Meta(..)))
-                .count()
+        if is_urgent {
+            state.push_urgent((job, bytes));
         } else {
-            state.jobs.len()
-        };
-        state.jobs.insert(position, (job, bytes));
+            state.jobs.push_back((job, bytes));
+        }
         drop(state);
+        self.not_empty.notify_one();
+    }
+
+    /// Returns the position of the committer's next job for `record_key`. Call it once per job.
+    pub(super) fn take_turn(&self, record_key: &RecordKey) -> Turn {
+        let mut state = self.state.lock();
+        if state.parked.contains_key(record_key.key()) {
+            Turn::Blocked
+        } else if !state.resumed.is_empty() && state.resumed.remove(record_key.key()) {
+            Turn::Resumed
+        } else {
+            Turn::First
+        }
+    }
+
+    /// Takes back a job of the current batch until [`Self::resume`] is called.
+    pub(super) fn park(&self, record_key: &RecordKey, job: Job) {
+        let bytes = job.bytes();
+        let mut state = self.state.lock();
+        state.bytes += bytes;
+        let parked = state.parked.entry(record_key.key().to_vec());
+        parked.or_default().push((job, bytes));
+    }
+
+    /// Releases the parked jobs of `record_key` for the next batch.
+    pub(super) fn resume(&self, record_key: &RecordKey) {
+        self.state.lock().prefetched.push(record_key.key().to_vec());
         self.not_empty.notify_one();
     }
 
@@ -221,12 +299,13 @@ impl Queue {
         let max_bytes = usize::try_from(segment_len / 4)
             .map_or(MAX_BATCH_BYTES, |bytes| bytes.min(MAX_BATCH_BYTES));
         let mut state = self.state.lock();
-        while state.jobs.is_empty() {
-            if state.closed.is_some() {
+        while state.jobs.is_empty() && state.prefetched.is_empty() {
+            if state.closed.is_some() && state.parked.is_empty() {
                 return None;
             }
             self.not_empty.wait(&mut state);
         }
+        state.unpark();
         let mut taken = 0;
         while let Some((_, bytes)) = state.jobs.front()
             && (taken == 0 || taken + bytes <= max_bytes)
@@ -242,7 +321,8 @@ impl Queue {
 
     /// Returns the number of queued jobs.
     pub(super) fn depth(&self) -> usize {
-        self.state.lock().jobs.len()
+        let state = self.state.lock();
+        state.jobs.len() + state.parked.values().map(Vec::len).sum::<usize>()
     }
 
     /// Rejects all new jobs. Queued jobs are still processed.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use types::{DataId, RecordHeader, RecordKind, SequenceNumber, Slot, VersionId};
 
 use super::bytes::len32;
-use super::index_value::{IndexValue, decode_value};
+use super::index_value::{IndexValue, decode_seqs, decode_value};
 use super::keys;
 use super::shared::{EngineState, RECORD_MISMATCH, ReadExtent};
 use super::stats::Counters;
@@ -25,6 +25,8 @@ use crate::record_key::RecordKey;
 const MAX_LOOKUP_ATTEMPTS: usize = 8;
 /// Lookups that visit more records than this run on the read pool instead of the caller's thread.
 const MAX_NON_BLOCKING_RECORDS: usize = 256;
+/// A scan steps over this many noncurrent entries of a key before it seeks, which costs more.
+const MAX_STEPS_BEFORE_SEEK: usize = 8;
 
 /// Applies a [`VersionSelector`] to the records of one key, newest first.
 struct RecordFilter {
@@ -241,7 +243,8 @@ impl EngineState {
         let mut records = Vec::with_capacity(found.len());
         let mut frames_len = 0;
         for (index, value) in found.iter().enumerate() {
-            let part = if frames_len < INLINE_BYTES_BUDGET {
+            let is_selected = request.frames.includes(value.location.inline_len.into());
+            let part = if is_selected && frames_len < INLINE_BYTES_BUDGET {
                 ReadExtent::WithFrame
             } else {
                 ReadExtent::RecordOnly
@@ -422,8 +425,8 @@ impl EngineState {
             .max(&scan.prefix)
             .max(&keys::RECORDS_START);
         let mut iter = match above {
-            Some(marks) => self.tree_above(marks).iter_from(start)?,
-            None => self.tree().iter_from(start)?,
+            Some(marks) => self.tree_above(marks).iter_records(start, &scan.prefix)?,
+            None => self.tree().iter_records(start, &scan.prefix)?,
         };
         let mut builder = PageBuilder::new(scan);
         let mut deletions = 0;
@@ -438,6 +441,15 @@ impl EngineState {
             else {
                 continue;
             };
+            if builder.is_noncurrent(record_key, key) {
+                builder.noncurrent += 1;
+                if builder.noncurrent > MAX_STEPS_BEFORE_SEEK
+                    && let Some(next_key) = successor(record_key)
+                {
+                    iter.seek(&next_key)?;
+                }
+                continue;
+            }
             let value = match above.zip(value) {
                 Some((marks, value)) if self.is_omitted(marks, key, value)? => None,
                 _ => value,
@@ -497,6 +509,8 @@ struct PageBuilder<'s> {
     key_start: Option<(usize, usize)>,
     filter: RecordFilter,
     stopped: bool,
+    /// How many noncurrent entries of the current key have been skipped.
+    noncurrent: usize,
     slot: Slot,
 }
 
@@ -508,6 +522,7 @@ impl<'s> PageBuilder<'s> {
             key_start: None,
             filter: RecordFilter::new(scan.selector),
             stopped: false,
+            noncurrent: 0,
             slot: Slot::new(0),
         }
     }
@@ -521,6 +536,14 @@ impl<'s> PageBuilder<'s> {
         self.current_key() != Some(record_key)
     }
 
+    /// Returns whether the index entry `key`, which may be a deletion, follows the records that
+    /// [`VersionSelector::Latest`] selects for the current key.
+    fn is_noncurrent(&self, record_key: &[u8], key: &[u8]) -> bool {
+        self.filter.decided
+            && !self.is_new_key(record_key)
+            && decode_seqs(key).is_some_and(|(created, _)| Some(created) != self.filter.created_seq)
+    }
+
     fn is_full(&self) -> bool {
         self.page.records.len() >= self.scan.max_records.max(1)
     }
@@ -530,6 +553,7 @@ impl<'s> PageBuilder<'s> {
         self.page.key_bytes.extend_from_slice(record_key);
         self.filter = RecordFilter::new(self.scan.selector);
         self.stopped = false;
+        self.noncurrent = 0;
     }
 
     fn push_record(&mut self, value: &IndexValue, incomplete: bool, watermarks: &Watermarks) {

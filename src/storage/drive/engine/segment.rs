@@ -240,6 +240,10 @@ fn meta_reserve(segment_len: u64) -> u64 {
 
 /// Bytes of a spare that are zero-filled per step.
 const ZERO_FILL_STEP: usize = 1 << 20;
+/// Zeros are synced after this many bytes.
+const ZERO_FILL_SYNC_INTERVAL: u64 = 8 << 20;
+/// Above this mean batch length, writing the log twice costs more than the metadata that it saves.
+const ZERO_FILL_BATCH_LEN_MAX: u64 = 512 << 10;
 /// Zero-filling starts once one part in this many of the active segment is used.
 const ZERO_FILL_DIVISOR: u64 = 4;
 
@@ -762,14 +766,7 @@ impl Segments {
     /// Preallocated space consists of unwritten extents, and syncing a batch there also has to
     /// write file system metadata.
     pub(super) fn zero_fill_step(&self) -> io::Result<bool> {
-        let needed_soon = self
-            .in_use
-            .read()
-            .values()
-            .next_back()
-            .is_some_and(|active| {
-                active.used.load(Ordering::Relaxed) > active.len / ZERO_FILL_DIVISOR
-            });
+        let needed_soon = self.is_zero_fill_due();
         let next = self.spares.lock().ready.front().cloned();
         let Some((segment, hole)) = next
             .filter(|_| needed_soon)
@@ -807,8 +804,25 @@ impl Segments {
             }
         }
         drop(spares);
-        buffered.sync_data()?;
+        let end = hole + step as u64;
+        if end == segment.len || end % ZERO_FILL_SYNC_INTERVAL < step as u64 {
+            buffered.sync_data()?;
+        }
         Ok(true)
+    }
+
+    /// Returns whether the active segment is filling up, and not with long batches.
+    fn is_zero_fill_due(&self) -> bool {
+        let in_use = self.in_use.read();
+        let mut newest = in_use.values().rev();
+        let Some(active) = newest.next() else {
+            return false;
+        };
+        let last_batch = |segment: &Arc<Segment>| segment.last_batch.load(Ordering::Relaxed);
+        let batches = last_batch(active).saturating_sub(newest.next().map_or(0, last_batch));
+        let used = active.used_bytes();
+        used > active.len / ZERO_FILL_DIVISOR
+            && used.checked_div(batches).unwrap_or(0) <= ZERO_FILL_BATCH_LEN_MAX
     }
 
     /// Turns a retired segment without readers into a spare, whose written blocks need no
@@ -965,6 +979,9 @@ mod tests {
             "the spare is not needed yet"
         );
         active.used.store(active.len / 2, Ordering::Relaxed);
+        active.last_batch.store(1, Ordering::Relaxed);
+        assert!(!segments.zero_fill_step().unwrap(), "the batches are long");
+        active.last_batch.store(100, Ordering::Relaxed);
         while segments.zero_fill_step().unwrap() {}
         let filled = segments.activate_spare(WritePurpose::Data, 0, 0).unwrap();
         assert!(filled.clone().with_hole().is_none());

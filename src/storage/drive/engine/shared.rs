@@ -60,6 +60,8 @@ pub(super) struct EngineState {
     pub(super) unsynced_watermarks: Mutex<WatermarkUpdate>,
     /// The committer's job queue.
     pub(super) queue: Queue,
+    /// Keys to prune whose records are not in memory.
+    pub(super) prune_backlog: Mutex<super::prefetch::PruneBacklog>,
     /// The drive's health.
     pub(super) health: Health,
     /// Pending work for the background threads.
@@ -86,7 +88,7 @@ pub(super) struct EngineState {
     /// Ensures that the file sample reports missing shard files only once.
     pub(super) file_loss_reported: parking_lot::Once,
     /// Held while a batch has published files that the index does not refer to yet, to exclude the
-    /// orphan sweep.
+    /// removal of orphans.
     pub(super) batch_lock: Mutex<()>,
 }
 
@@ -142,6 +144,8 @@ pub(super) struct TaskState {
     pub(super) compacting: bool,
     /// Files to remove.
     pub(super) obsolete_files: Vec<(DataId, u32)>,
+    /// There may be orphan candidates that have not been checked.
+    pub(super) has_orphan_candidates: bool,
     /// A spare segment was used or recycled, or the log is low on space.
     pub(super) segments_changed: bool,
     /// A manifest is to be written, whether or not there is something to flush.

@@ -31,10 +31,18 @@ pub struct Stats {
     pub entries: u64,
     /// Sorted runs.
     pub runs: u64,
+    /// Blocks of those runs that lookups and scans have visited, whether cached or not.
+    pub blocks_visited: u64,
     /// Bytes of the log's segments in use.
     pub log_bytes: u64,
     /// Bytes of the log that the index refers to.
     pub log_bytes_live: u64,
+    /// Lookups for which the committer had to wait for the disk.
+    pub committer_reads: u64,
+    /// Bytes of index filters and block tables in memory.
+    pub index_memory: u64,
+    /// Bytes of memory that these share with the block cache.
+    pub index_memory_budget: u64,
     /// Reads that found damage.
     pub corrupt_reads: u64,
     /// Files and log blocks repaired from the drive's own redundancy.
@@ -59,6 +67,7 @@ pub(super) struct Counters {
     pub(super) batches: AtomicU64,
     pub(super) commits: AtomicU64,
     pub(super) log_bytes_written: AtomicU64,
+    pub(super) committer_reads: AtomicU64,
     pub(super) corrupt_reads: AtomicU64,
     pub(super) timeouts: AtomicU64,
     pub(super) read_latency: LatencyWindow,

@@ -14,7 +14,8 @@ use types::{
 use super::{LocalDrive, Options};
 use crate::api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveRecord, Error, Fence, Identity,
-    MetaWrite, Record, RecordsRequest, Scan, Status, VersionSelector, WatermarkUpdate,
+    InlineFrames, MetaWrite, Record, RecordsRequest, Scan, Status, VersionSelector,
+    WatermarkUpdate,
 };
 use crate::encryption::tests::secret;
 use crate::files::{TempDir, format};
@@ -102,6 +103,43 @@ pub(super) async fn put(drive: &LocalDrive, key: &str, sequence: u64, len: usize
     drive.commit(commit(key, sequence, len)).await.unwrap()
 }
 
+/// Stages a shard file and commits a record that refers to it.
+pub(super) async fn commit_file(
+    drive: &LocalDrive,
+    key: &str,
+    sequence: u64,
+    location: DataLocation,
+) -> Commit {
+    let mut commit = commit(key, sequence, 1);
+    let record = Arc::make_mut(&mut commit.record);
+    record.header.location = location;
+    record.files = [record.header.data_id].into();
+    commit.inline = None;
+    let stager = drive.stage(record.header.data_id, test_key(key)).await;
+    stager.unwrap().finish().await.unwrap();
+    drive.commit(commit.clone()).await.unwrap();
+    commit
+}
+
+/// Builds the request that removes the record of `commit`.
+pub(super) fn discard_of(commit: &Commit) -> Discard {
+    Discard {
+        fence: commit.fence,
+        record_key: Arc::clone(&commit.record_key),
+        records: vec![(commit.record.header.created_seq, commit.record.header.seq)],
+        keep: [].into(),
+    }
+}
+
+#[track_caller]
+pub(super) fn wait_until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out");
+        std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
 pub(super) async fn try_records(drive: &LocalDrive, key: &str) -> Result<Vec<DriveRecord>, Error> {
     read_selected(drive, key, VersionSelector::All).await
 }
@@ -119,6 +157,7 @@ pub(super) async fn read_selected(
             slot,
             record_key,
             selector,
+            frames: InlineFrames::All,
         })
         .await
 }
@@ -429,12 +468,7 @@ fn scan_pages_through_many_deletions() {
     runtime().block_on(async {
         for sequence in 1..=20 {
             let commit = commit(&format!("{sequence:02}"), sequence, 1);
-            let discard = Discard {
-                fence: commit.fence,
-                record_key: Arc::clone(&commit.record_key),
-                records: vec![(seq_at(sequence), seq_at(sequence))],
-                keep: [].into(),
-            };
+            let discard = discard_of(&commit);
             drive.commit(commit).await.unwrap();
             if sequence % 10 != 4 {
                 drive.discard(discard).await.unwrap();
@@ -558,4 +592,26 @@ fn format_level_is_stored_with_first_newer_record_and_never_lowered() {
     drop(drive);
     write(&open_drive(dir.path()), 4, baseline).unwrap();
     assert_eq!(levels(), [Some(next.into()); 2]);
+}
+
+#[test]
+fn opening_reports_progress_for_each_run_and_batch() {
+    let dir = formatted_dir();
+    let open = || {
+        let options = Options::new(secret());
+        let drive = LocalDrive::open(dir.path(), &identity(), &options).unwrap();
+        (
+            drive,
+            options.progress.load(std::sync::atomic::Ordering::Relaxed),
+        )
+    };
+    let (drive, empty_steps) = open();
+    assert_eq!(drive.stats().index_memory, 0);
+    for sequence in 1..=5 {
+        drive.flush();
+        runtime().block_on(put(&drive, "key", sequence, 1));
+    }
+    assert!(drive.stats().index_memory > 0);
+    drop(drive);
+    assert_eq!(open().1, empty_steps + 5);
 }

@@ -38,6 +38,15 @@ impl Tree {
         MergeIter::new(self.tables().cloned(), &self.runs, start, ReadMode::Scan)
     }
 
+    /// Like [`Self::iter_from`], but complete only for the records that start with `prefix`.
+    pub(super) fn iter_records(&self, start: &[u8], prefix: &[u8]) -> Result<MergeIter, Error> {
+        let runs = self
+            .runs
+            .iter()
+            .filter(|run| run.may_have_records_up_to(prefix));
+        MergeIter::new(self.tables().cloned(), runs, start, ReadMode::Scan)
+    }
+
     /// Returns an iterator that skips the runs whose Bloom filter excludes `hash`. It is complete
     /// only for keys with that hash.
     fn iter_filtered(
@@ -48,6 +57,11 @@ impl Tree {
     ) -> Result<MergeIter, Error> {
         let runs = self.runs.iter().filter(|run| run.may_contain(hash));
         MergeIter::new(self.tables().cloned(), runs, start, mode)
+    }
+
+    /// Returns the size in bytes of the filters and block tables, which always stay in memory.
+    pub(super) fn resident_bytes(&self) -> usize {
+        self.runs.iter().map(|run| run.memory_usage()).sum()
     }
 
     /// Returns whether every run's Bloom filter excludes `hash`.

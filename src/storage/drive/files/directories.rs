@@ -14,7 +14,7 @@ use super::root::{DriveRoot, MountMode};
 
 /// Open handles to a drive's shard directories.
 pub(super) struct Directories {
-    shards: OwnedFd,
+    pub(super) shards: OwnedFd,
     // Empty on a read-only drive.
     tmp: Vec<Arc<OwnedFd>>,
 }

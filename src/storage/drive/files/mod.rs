@@ -6,6 +6,7 @@ mod aligned;
 mod bootstrap_file;
 mod buffer_pool;
 mod directories;
+mod file_info;
 mod format;
 mod fs_util;
 #[cfg(feature = "fuzz")]
@@ -14,10 +15,12 @@ mod gather;
 mod header;
 mod identity;
 mod inspect;
+mod markers;
 #[cfg(test)]
 mod mount_tests;
 mod open_files;
 mod probe;
+mod read_ahead;
 mod root;
 mod shards;
 #[cfg(test)]
@@ -32,21 +35,20 @@ mod syncs;
 mod temp_dir;
 #[cfg(test)]
 mod test_mount;
-mod walk;
 mod workers;
 
 pub use bootstrap_file::BootstrapFile;
 pub use format::{FormatError, format, unformat};
 pub use identity::DriveFormat;
 pub use inspect::{PathState, inspect, inspect_unused, precreated_buckets};
-pub(crate) use open_files::OpenFileCache;
+pub(crate) use markers::{decode_file_ids, encode_file_ids};
+pub(crate) use open_files::{OpenFileCache, ShardFileId};
 pub(crate) use root::{DiskSpace, DriveRoot, MountMode};
-pub(crate) use shards::{MAX_OPEN_FILES, PublishedFile, ShardFiles};
+pub(crate) use shards::{MAX_OPEN_FILES, PublishedFile, ShardFiles, fan_out};
 pub use speed::measure_speed;
 pub(crate) use staging_queue::StagingQueue;
 #[cfg(test)]
 pub(crate) use temp_dir::TempDir;
 #[cfg(test)]
 pub(crate) use test_mount::TestMount;
-pub(crate) use walk::{ShardFileEntry, ShardFileIter};
 pub(crate) use workers::Workers;

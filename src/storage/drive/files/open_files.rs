@@ -9,8 +9,10 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use types::DataId;
 
+use super::read_ahead::ReadPattern;
+
 /// The data ID and generation of a shard file.
-pub(super) type ShardFileId = (DataId, u32);
+pub(crate) type ShardFileId = (DataId, u32);
 
 /// An open shard file whose header has been verified.
 #[derive(Debug)]
@@ -18,6 +20,7 @@ pub(super) struct OpenFile {
     pub(super) file: OwnedFd,
     /// Length of the frames in bytes, checked against the file size.
     pub(super) frames_len: u64,
+    pub(super) pattern: Mutex<ReadPattern>,
 }
 
 /// An LRU cache of open files. Entries expire after `max_age`, so that the header of a frequently
@@ -109,6 +112,7 @@ mod tests {
         Arc::new(OpenFile {
             file,
             frames_len: 0,
+            pattern: Mutex::default(),
         })
     }
 

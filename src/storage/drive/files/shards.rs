@@ -17,6 +17,7 @@ use super::directories::Directories;
 use super::fs_util;
 use super::header::{HEADER_LEN, ShardHeader};
 use super::open_files::{OpenFile, OpenFileCache, ShardFileId};
+use super::read_ahead::prefetch;
 use super::root::DriveRoot;
 use super::staging::{StagingFile, TmpFile};
 use super::syncs::SyncTracker;
@@ -38,7 +39,8 @@ pub(crate) struct ShardFiles {
     identity: Identity,
     // Encrypts the record keys in file headers.
     key: SivKey,
-    directories: RwLock<Directories>,
+    pub(super) directories: RwLock<Directories>,
+    pub(super) sweep_requests: Mutex<u64>,
     open_files: OpenFileCache<ShardFileId, OpenFile>,
     buffers: BufferPool,
     pub(super) syncs: SyncTracker,
@@ -74,6 +76,7 @@ impl ShardFiles {
             buffers: BufferPool::default(),
             syncs: SyncTracker::new(),
             failpoints: Failpoints::default(),
+            sweep_requests: Mutex::default(),
             staged: Mutex::default(),
         })
     }
@@ -135,6 +138,8 @@ impl ShardFiles {
         file.complete(frames, buffer)?;
         self.failpoints.hit("stage.before-sync");
         let (tmp_file, header) = file.sync(&self.syncs)?;
+        // Loads the directory blocks that the committer needs to publish the file.
+        let _ = self.find_free_generation(data, 0);
         let staged = StagedEntry {
             tmp_file,
             frames_len: header.frames_len,
@@ -277,6 +282,7 @@ impl ShardFiles {
         let read = self
             .buffers
             .read(len, |bytes| read_cached(&file.file, bytes, pos))?;
+        file.pattern.lock().record_hit(pos);
         // Check the length last: on file systems without non-blocking reads, such as FUSE, `fstat`
         // can block too.
         check_len(&file).ok().map(|()| read)
@@ -303,22 +309,35 @@ impl ShardFiles {
         }
     }
 
-    /// Returns the sorted generations of `data` on disk. This lists a directory, so it is meant
-    /// only for heal.
-    pub(crate) fn generations(&self, data: DataId) -> Result<Vec<u32>, Error> {
-        let names = self.list_fan_out(fan_out(data))?;
-        let mut found: Vec<u32> = names
-            .into_iter()
-            .filter(|name| name.0 == data)
-            .map(|name| name.1)
-            .collect();
-        found.sort_unstable();
-        Ok(found)
+    /// Makes the removals from a fan-out directory durable.
+    pub(crate) fn sync_removals(&self, fan_out: u8) -> Result<(), Error> {
+        let directory = self.open_fan_out(fan_out).map_err(from_errno)?;
+        self.syncs.run(|| rustix::fs::fsync(&directory))
+    }
+
+    /// Returns the lowest generation of `data` from `first` on that has no file.
+    pub(crate) fn find_free_generation(&self, data: DataId, first: u32) -> Result<u32, Error> {
+        let directory = self.sync_handle(data)?.directory;
+        for generation in first..u32::MAX {
+            let name = file_name((data, generation));
+            match rustix::fs::statat(&directory, name, AtFlags::SYMLINK_NOFOLLOW) {
+                Err(Errno::NOENT) => return Ok(generation),
+                // Heal must be able to replace a file whose inode is damaged.
+                Err(errno) if generation > first => return Err(from_errno(errno)),
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Err(Error::Io(std::io::ErrorKind::AlreadyExists))
+    }
+
+    /// Returns whether a file is open, so that [`ShardFiles::len`] need not read its header.
+    pub(crate) fn is_open(&self, data: DataId, generation: u32) -> bool {
+        self.open_files.get((data, generation)).is_some()
     }
 
     /// Returns the sorted IDs of the files in a fan-out directory, ignoring stray and misplaced
     /// files.
-    pub(super) fn list_fan_out(&self, fan_out: u8) -> Result<Vec<ShardFileId>, Error> {
+    pub(crate) fn list_fan_out(&self, fan_out: u8) -> Result<Vec<ShardFileId>, Error> {
         let directory = self
             .retry_on_fd_limit(|| self.open_fan_out(fan_out))
             .map_err(from_errno)?;
@@ -353,6 +372,7 @@ impl ShardFiles {
         let open = OpenFile {
             file,
             frames_len: header.frames_len,
+            pattern: Mutex::default(),
         };
         check_len(&open)?;
         Ok((open, header))
@@ -402,7 +422,7 @@ impl ShardFiles {
         }
     }
 
-    fn open_fan_out(&self, fan_out: u8) -> Result<OwnedFd, Errno> {
+    pub(super) fn open_fan_out(&self, fan_out: u8) -> Result<OwnedFd, Errno> {
         self.directories.read().open_fan_out(fan_out)
     }
 }
@@ -418,6 +438,10 @@ fn file_offset(file: &OpenFile, offset: u64, len: usize) -> Result<u64, Error> {
 /// Reads a range of an open file's frames.
 pub(super) fn read_frames(file: &OpenFile, offset: u64, len: usize) -> Result<Bytes, Error> {
     let pos = file_offset(file, offset, len)?;
+    let window = file.pattern.lock().record_miss(pos, len as u64);
+    if let Some(window) = window {
+        prefetch(&file.file, window);
+    }
     let bytes = fs_util::read_up_to(&file.file, pos, len).map_err(from_read_errno)?;
     if bytes.len() < len {
         Err(READ_PAST_END)
@@ -441,7 +465,8 @@ fn check_len(file: &OpenFile) -> Result<(), Error> {
     Ok(())
 }
 
-fn fan_out(data: DataId) -> u8 {
+/// Returns the number of the directory that holds the files of `data`.
+pub(crate) fn fan_out(data: DataId) -> u8 {
     let [first, ..] = data.to_bytes();
     first
 }

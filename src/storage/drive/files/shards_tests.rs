@@ -226,7 +226,8 @@ fn publish_never_overwrites_generation() {
     assert_eq!(fixture.files.publish(data(1), 1).unwrap_err(), exists);
     fixture.stage(1, &[], b"second");
     fixture.files.publish(data(1), 12).unwrap();
-    assert_eq!(fixture.files.generations(data(1)), Ok(vec![1, 12]));
+    let free = [0, 1, 12].map(|first| fixture.files.find_free_generation(data(1), first));
+    assert_eq!(free, [Ok(0), Ok(2), Ok(13)]);
     assert_eq!(fixture.read_all(1).unwrap(), "first");
     assert_eq!(fixture.files.read(data(1), 12, 1, 3).unwrap(), "eco");
 }
@@ -388,12 +389,13 @@ fn unreadable_frames_are_corrupt() {
     let file = OpenFile {
         file: crate::os_error::tests::unreadable_file().into(),
         frames_len: 100,
+        pattern: parking_lot::Mutex::default(),
     };
     assert_eq!(read_frames(&file, 10, 50), Err(UNREADABLE));
 }
 
 #[test]
-fn walk_yields_every_file_and_skips_strays() {
+fn listing_yields_every_file_and_skips_strays() {
     let fixture = Fixture::new();
     for number in [1, 2, 0xff] {
         fixture.publish(number, &content(usize::from(number)));
@@ -410,21 +412,39 @@ fn walk_yields_every_file_and_skips_strays() {
         fs::write(shards.join("02").join(stray), b"stray").unwrap();
     }
     fs::write(fixture.path(0xff), b"damaged").unwrap();
-    let entries: Vec<_> = fixture.files.walk().map(|item| item.unwrap()).collect();
-    let names: Vec<_> = entries
-        .iter()
-        .map(|file| (file.data, file.generation))
-        .collect();
+    let list = || (0..=u8::MAX).map(|fan_out| fixture.files.list_fan_out(fan_out));
+    let names: Vec<_> = list().flat_map(Result::unwrap).collect();
     assert_eq!(
         names,
         [(data(1), 1), (data(2), 1), (data(2), 2), (data(0xff), 1)]
     );
-    let healed = entries[2].header.as_ref().unwrap();
+    let healed = fixture.files.read_info(names[2]).unwrap();
     assert_eq!((&healed.record_key, healed.frames_len), (&test_key(), 6));
     assert!(healed.age < Duration::from_secs(600));
-    assert!(matches!(entries[3].header, Err(Error::Corrupt(_))));
+    assert!(matches!(
+        fixture.files.read_info(names[3]),
+        Err(Error::Corrupt(_))
+    ));
 
     fs::remove_dir(shards.join("aa")).unwrap();
-    let errors = fixture.files.walk().filter(Result::is_err).count();
+    let errors = list().filter(Result::is_err).count();
     assert_eq!(errors, 1, "a missing directory is reported");
+}
+
+#[test]
+fn finished_file_keeps_no_preallocated_space() {
+    let fixture = Fixture::new();
+    let mut buffer = AlignedBuffer::new(BUFFER_LEN);
+    let mut file = fixture.files.create(data(1), &test_key()).unwrap();
+    let bytes = content(300_000);
+    for frame in bytes.chunks(100_000) {
+        file.preallocate(frame.len());
+        file.append(&[Bytes::copy_from_slice(frame)], &mut buffer)
+            .unwrap();
+    }
+    fixture.files.finish(file, &[], &mut buffer).unwrap();
+    fixture.files.publish(data(1), 1).unwrap();
+    assert!(fixture.read_all(1).unwrap() == bytes);
+    let allocated = rustix::fs::stat(fixture.path(1)).unwrap().st_blocks * 512;
+    assert!(allocated < 400_000, "{allocated}");
 }

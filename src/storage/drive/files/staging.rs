@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rustix::fs::{AtFlags, OFlags};
+use rustix::fs::{AtFlags, FallocateFlags, OFlags};
 use rustix::io::Errno;
 use types::DataId;
 
@@ -17,6 +17,12 @@ use crate::os_error::from_errno;
 
 /// A shorter file is synced once, at its end.
 const EARLY_SYNC_MIN_LEN: u64 = 1 << 20;
+/// Bounds on the space that is allocated ahead of the data. Between them it equals the bytes
+/// written, so that a client cannot reserve much more than it has sent.
+const PREALLOCATION_MIN: u64 = 1 << 20;
+const PREALLOCATION_MAX: u64 = 16 << 20;
+/// Nothing is allocated ahead on a disk with fewer free bytes than this.
+const PREALLOCATION_FREE_MIN: u64 = 2 << 30;
 
 /// A file in `tmp/` that is removed on drop unless it was renamed.
 #[derive(Debug)]
@@ -54,6 +60,8 @@ pub(crate) struct StagingFile {
     direct: bool,
     // Bytes written to the file so far. Always a multiple of the alignment.
     written: u64,
+    // The end of the preallocated space, or zero if there is none.
+    allocated: u64,
     // The bytes that follow `written`: at most one block.
     tail: Vec<u8>,
 }
@@ -87,6 +95,7 @@ impl StagingFile {
             header,
             direct,
             written: 0,
+            allocated: 0,
             tail: vec![0; HEADER_LEN],
         })
     }
@@ -94,6 +103,23 @@ impl StagingFile {
     /// Returns the file's data ID.
     pub(crate) fn data(&self) -> DataId {
         self.header.data_id
+    }
+
+    /// Allocates contiguous space for `len` more bytes and some beyond, so that concurrent uploads
+    /// do not interleave on disk. Many files end after their first write, which is thus exempt.
+    pub(super) fn preallocate(&mut self, len: usize) {
+        let end = self.written + (self.tail.len() + len) as u64;
+        let has_space = || {
+            rustix::fs::fstatvfs(&self.file).is_ok_and(|disk| {
+                disk.f_bavail.saturating_mul(disk.f_frsize) >= PREALLOCATION_FREE_MIN
+            })
+        };
+        if self.written > 0 && end > self.allocated && has_space() {
+            self.allocated = end + self.written.clamp(PREALLOCATION_MIN, PREALLOCATION_MAX);
+            let len = self.allocated - self.written;
+            // This is only an optimization. The write reports a full or failed disk.
+            let _ = rustix::fs::fallocate(&self.file, FallocateFlags::KEEP_SIZE, self.written, len);
+        }
     }
 
     /// Appends frames and writes all complete blocks. Suitably aligned frames are written without
@@ -162,6 +188,11 @@ impl StagingFile {
             // Direct I/O cannot write a partial block, and padding would need a truncation.
             self.disable_direct_io()?;
             fs_util::write_all(&self.file, &self.tail, self.written).map_err(from_errno)?;
+        }
+        let len = self.written + self.tail.len() as u64;
+        if self.allocated > len {
+            // The length stays the same. This releases the space beyond it.
+            rustix::fs::ftruncate(&self.file, len).map_err(from_errno)?;
         }
         Ok(())
     }

@@ -195,9 +195,11 @@ impl StagingTask {
         buffer: &mut ThreadBuffer,
     ) -> Result<StagingFile, Error> {
         let mut file = self.ensure_file(file)?;
-        file.append(&frames_of(&batch), buffer.as_aligned_mut())?;
+        let frames = frames_of(&batch);
+        file.preallocate(frames.iter().map(Bytes::len).sum());
+        file.append(&frames, buffer.as_aligned_mut())?;
         // Release the permits and buffers before syncing.
-        drop(batch);
+        drop((frames, batch));
         if self.progress.lock().end.is_some() {
             return Ok(file);
         }

@@ -2,12 +2,17 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 
 use super::encryption::RunId;
 
 const SHARDS: usize = 8;
+/// Filters and block tables do not shrink the cache below this many bytes.
+const MIN_BLOCK_BYTES: usize = 1 << 20;
+/// More bytes of blocks would only duplicate the page cache.
+const MAX_BLOCK_BYTES: usize = 256 << 20;
 
 type BlockId = (RunId, u64);
 
@@ -15,15 +20,17 @@ type BlockId = (RunId, u64);
 /// hand last passed stays for another round.
 pub(crate) struct BlockCache {
     shards: [Mutex<Shard>; SHARDS],
+    budget: usize,
+    /// Bytes of the filters and block tables of all open runs.
+    resident: AtomicUsize,
 }
 
 #[derive(Default)]
 struct Shard {
-    max_bytes: usize,
     bytes: usize,
     slot_by_id: HashMap<BlockId, usize>,
     slots: Vec<Slot>,
-    harness: usize,
+    hand: usize,
 }
 
 struct Slot {
@@ -33,17 +40,41 @@ struct Slot {
 }
 
 impl BlockCache {
-    /// Creates a cache for at most `max_bytes` of block data.
-    pub(crate) fn new(max_bytes: usize) -> Self {
-        let shard = || {
-            Mutex::new(Shard {
-                max_bytes: max_bytes / SHARDS,
-                ..Shard::default()
-            })
-        };
+    /// Creates a cache that shares `budget` bytes with the filters and block tables of its runs.
+    pub(crate) fn new(budget: usize) -> Self {
         Self {
-            shards: std::array::from_fn(|_| shard()),
+            shards: Default::default(),
+            budget,
+            resident: AtomicUsize::new(0),
         }
+    }
+
+    /// Charges the filter and block table of a run to the budget, and evicts blocks to make space.
+    pub(super) fn add_run(&self, bytes: usize) {
+        self.resident.fetch_add(bytes, Ordering::Relaxed);
+        for shard in &self.shards {
+            shard.lock().shrink_to(self.shard_limit());
+        }
+    }
+
+    /// Reverts [`Self::add_run`], and evicts the run's blocks.
+    pub(super) fn remove_run(&self, run: RunId, bytes: usize) {
+        self.resident.fetch_sub(bytes, Ordering::Relaxed);
+        for shard in &self.shards {
+            let mut shard = shard.lock();
+            for index in (0..shard.slots.len()).rev() {
+                if shard.slots[index].id.0 == run {
+                    shard.remove(index);
+                }
+            }
+        }
+    }
+
+    fn shard_limit(&self) -> usize {
+        let free = self
+            .budget
+            .saturating_sub(self.resident.load(Ordering::Relaxed));
+        free.clamp(MIN_BLOCK_BYTES.min(self.budget), MAX_BLOCK_BYTES) / SHARDS
     }
 
     /// Returns the block if it is cached.
@@ -57,7 +88,9 @@ impl BlockCache {
 
     /// Inserts a verified block, evicting others if necessary.
     pub(super) fn insert(&self, run: RunId, block: u64, bytes: &Arc<[u8]>) {
-        self.shard(block).lock().insert((run, block), bytes);
+        self.shard(block)
+            .lock()
+            .insert((run, block), bytes, self.shard_limit());
     }
 
     fn shard(&self, block: u64) -> &Mutex<Shard> {
@@ -66,13 +99,11 @@ impl BlockCache {
 }
 
 impl Shard {
-    fn insert(&mut self, id: BlockId, block: &Arc<[u8]>) {
-        if block.len() > self.max_bytes || self.slot_by_id.contains_key(&id) {
+    fn insert(&mut self, id: BlockId, block: &Arc<[u8]>, max_bytes: usize) {
+        if block.len() > max_bytes || self.slot_by_id.contains_key(&id) {
             return;
         }
-        while self.bytes + block.len() > self.max_bytes && !self.slots.is_empty() {
-            self.evict_one();
-        }
+        self.shrink_to(max_bytes - block.len());
         self.bytes += block.len();
         self.slot_by_id.insert(id, self.slots.len());
         self.slots.push(Slot {
@@ -82,32 +113,67 @@ impl Shard {
         });
     }
 
+    fn shrink_to(&mut self, max_bytes: usize) {
+        while self.bytes > max_bytes {
+            self.evict_one();
+        }
+    }
+
     fn evict_one(&mut self) {
         loop {
-            self.harness = if self.harness >= self.slots.len() {
+            self.hand = if self.hand >= self.slots.len() {
                 0
             } else {
-                self.harness
+                self.hand
             };
-            let slot = &mut self.slots[self.harness];
+            let slot = &mut self.slots[self.hand];
             if !std::mem::take(&mut slot.referenced) {
                 break;
             }
-            self.harness += 1;
+            self.hand += 1;
         }
-        let evicted = self.slots.swap_remove(self.harness);
+        self.remove(self.hand);
+        self.hand += 1;
+    }
+
+    fn remove(&mut self, index: usize) {
+        let evicted = self.slots.swap_remove(index);
         self.bytes -= evicted.block.len();
         self.slot_by_id.remove(&evicted.id);
-        if let Some(moved) = self.slots.get(self.harness) {
-            self.slot_by_id.insert(moved.id, self.harness);
+        if let Some(moved) = self.slots.get(index) {
+            self.slot_by_id.insert(moved.id, index);
         }
-        self.harness += 1;
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn filters_displace_blocks_down_to_minimum() {
+        let cache = BlockCache::new(4 << 20);
+        let block: Arc<[u8]> = vec![0; 16 << 10].into();
+        let fill = || (0..1000).for_each(|number| cache.insert(RunId(1), number, &block));
+        let bytes = || {
+            cache
+                .shards
+                .iter()
+                .map(|shard| shard.lock().bytes)
+                .sum::<usize>()
+        };
+        fill();
+        cache.add_run(1 << 20);
+        assert_eq!(bytes(), 3 << 20);
+        cache.add_run(9 << 20);
+        fill();
+        assert_eq!(bytes(), MIN_BLOCK_BYTES);
+        cache.remove_run(RunId(2), 9 << 20);
+        fill();
+        assert_eq!(bytes(), 3 << 20);
+        cache.remove_run(RunId(1), 1 << 20);
+        assert_eq!(bytes(), 0);
+    }
 
     #[test]
     fn respects_size_limit_and_keeps_referenced_blocks() {

@@ -55,6 +55,11 @@ impl BloomFilter {
         }
     }
 
+    /// Returns the size of the filter in bytes.
+    pub(super) fn memory_usage(&self) -> usize {
+        size_of_val(self.lines.as_slice())
+    }
+
     /// Halves the filter repeatedly while its keys fit in half the space.
     pub(super) fn shrink(&mut self) {
         while self.lines.len().is_multiple_of(2) {

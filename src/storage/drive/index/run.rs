@@ -6,7 +6,7 @@ use std::ops::{Bound, ControlFlow};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -257,6 +257,7 @@ pub(crate) struct Run {
     cache: Arc<BlockCache>,
     /// Whether a damaged block has been found since the run was opened.
     damaged: AtomicBool,
+    blocks_visited: AtomicU64,
 }
 
 /// How index blocks are read and cached.
@@ -321,7 +322,7 @@ impl Run {
         if !matches_meta {
             return Err(Error::Corrupt("index file does not match the manifest"));
         }
-        Ok(Self {
+        let run = Self {
             copies,
             footer,
             key,
@@ -330,12 +331,20 @@ impl Run {
             filter,
             cache,
             damaged: AtomicBool::new(false),
-        })
+            blocks_visited: AtomicU64::new(0),
+        };
+        run.cache.add_run(run.memory_usage());
+        Ok(run)
     }
 
     /// Returns whether a block was found to have no intact copy.
     pub(crate) fn is_damaged(&self) -> bool {
         self.damaged.load(Ordering::Relaxed)
+    }
+
+    /// Returns how many blocks cursors have loaded, from the disk or from the cache.
+    pub(crate) fn blocks_visited(&self) -> u64 {
+        self.blocks_visited.load(Ordering::Relaxed)
     }
 
     /// Returns whether the run has a second file.
@@ -462,17 +471,30 @@ impl Run {
     }
 
     /// Returns the size in bytes of the in-memory block index and filter.
-    #[cfg(test)]
-    pub(super) fn memory_usage(&self) -> usize {
-        let mut filter = Vec::new();
-        self.filter.write_to(&mut filter);
-        filter.len() + self.index.starts.len() + 16 * self.index.blocks()
+    pub(crate) fn memory_usage(&self) -> usize {
+        self.filter.memory_usage() + self.index.starts.len() + 16 * self.index.blocks()
     }
 
     /// Returns `false` if the run definitely has no entry for the record key.
     #[inline]
     pub(crate) fn may_contain(&self, key_hash: FilterHash) -> bool {
         self.filter.may_contain(key_hash)
+    }
+
+    /// Returns `false` if all of the run's records sort after the keys that start with `prefix`.
+    ///
+    /// The run's first key does not show this, because every flush writes metadata, which sorts
+    /// before the records. The records start a block of their own.
+    pub(crate) fn may_have_records_up_to(&self, prefix: &[u8]) -> bool {
+        let index = &self.index;
+        // A shortened first separator is no proof that metadata and records are in separate blocks.
+        if index.blocks() == 0 || metadata_space(index.start(0)).is_none() {
+            return true;
+        }
+        let last_metadata = index.find_block(&1_u64.to_be_bytes());
+        let mut starts = (last_metadata..index.blocks()).map(|block| index.start(block));
+        let first = starts.find(|start| metadata_space(start).is_none());
+        first.is_none_or(|first| first < prefix || first.starts_with(prefix))
     }
 
     /// Returns a cursor at the first entry at or after `key`.
@@ -530,6 +552,12 @@ impl Run {
         let bytes: Arc<[u8]> = buffer.into();
         self.cache.insert(self.meta.id, block as u64, &bytes);
         Ok(bytes)
+    }
+}
+
+impl Drop for Run {
+    fn drop(&mut self) {
+        self.cache.remove_run(self.meta.id, self.memory_usage());
     }
 }
 
@@ -658,6 +686,7 @@ impl RunIter {
 
     fn load(&mut self, block: usize) -> Result<(), Error> {
         self.block = None;
+        self.run.blocks_visited.fetch_add(1, Ordering::Relaxed);
         match self.mode {
             ReadMode::Point | ReadMode::NonBlocking => {
                 self.bytes = BlockBytes::Shared(self.run.cached_block(block, self.mode)?);

@@ -123,7 +123,8 @@ impl Disk {
         self.insert_queue_entries(queued);
         let stored = StoredRecord {
             record,
-            inline,
+            // Like a real drive, release the sender's buffer.
+            inline: inline.as_deref().map(Bytes::copy_from_slice),
             slot: fence.slot,
             index_corrupt: false,
             log_corrupt: false,
@@ -168,6 +169,7 @@ impl Disk {
                 is_full = false;
             }
             let inline = stored.inline.clone();
+            let inline = inline.filter(|frame| request.frames.includes(frame.len() as u64));
             let inline = inline.filter(|_| is_full && frames_len < INLINE_BYTES_BUDGET);
             frames_len += inline.as_ref().map_or(0, Bytes::len);
             Ok(DriveRecord {

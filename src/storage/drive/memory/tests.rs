@@ -12,7 +12,8 @@ use types::{
 use super::{Fault, MemoryDrive};
 use crate::api::{
     Commit, CommitAck, CommitWatermark, Drive, DriveFuture, DriveRecords, Error, Fence, Identity,
-    MetaWrite, Record, RecordsRequest, ShardRead, Status, VersionSelector, WatermarkUpdate,
+    InlineFrames, MetaWrite, Record, RecordsRequest, ShardRead, Status, VersionSelector,
+    WatermarkUpdate,
 };
 use crate::record_key::RecordKey;
 
@@ -89,6 +90,7 @@ fn read(drive: &MemoryDrive) -> DriveFuture<DriveRecords> {
         slot: Slot::new(1),
         record_key: test_key(),
         selector: VersionSelector::All,
+        frames: InlineFrames::All,
     })
 }
 

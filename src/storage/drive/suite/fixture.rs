@@ -10,7 +10,7 @@ use types::{
 
 use crate::api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveRecord, Error, Fence, Identity,
-    Record, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, VersionSelector,
+    InlineFrames, Record, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, VersionSelector,
     WatermarkUpdate,
 };
 use crate::record_key::{KeySpace, RecordKey};
@@ -225,8 +225,23 @@ impl Harness {
                 slot,
                 record_key,
                 selector,
+                frames: InlineFrames::All,
             })
             .await
+    }
+
+    pub(super) async fn records_with_small_frames(
+        &self,
+        record_key: &Arc<RecordKey>,
+    ) -> Vec<DriveRecord> {
+        let records = self.drive.read_records(RecordsRequest {
+            raise_fence: None,
+            slot: Slot::new(SLOT),
+            record_key: Arc::clone(record_key),
+            selector: VersionSelector::All,
+            frames: InlineFrames::Small,
+        });
+        records.await.expect("the records are readable")
     }
 
     pub(super) async fn records(

@@ -121,6 +121,13 @@ pub(super) async fn long_history_includes_only_first_frames(factory: &mut impl D
         records[0].inline == builder(2).inline,
         "omitted frames can be read individually"
     );
+    harness
+        .commit(&record_key, &RecordBuilder::new(6).inline(16 << 10))
+        .await;
+    let records = harness.records_with_small_frames(&record_key).await;
+    assert!(records.iter().all(|response| response.record.is_some()));
+    let has_frame = records.iter().map(|response| response.inline.is_some());
+    assert!(has_frame.eq([true, false, false, false, false, false]));
 }
 
 pub(super) async fn stale_fences_are_rejected_across_restarts(factory: &mut impl DriveFactory) {

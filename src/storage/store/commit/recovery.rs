@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{RecordKey, RecordsRequest, VersionSelector};
+use drive::{InlineFrames, RecordKey, RecordsRequest, VersionSelector};
 use quorum::{
     History, ProtocolRule, RecoveryDecision, decide_recovery_excluding, decide_recovery_presuming,
     is_rule_disabled,
@@ -152,6 +152,7 @@ pub(crate) async fn recover_key_presuming(
             slot,
             record_key: Arc::clone(record_key),
             selector,
+            frames: InlineFrames::Small,
         };
         let drive_indices: Vec<usize> = (0..set.len()).collect();
         let decide = |responses: &DriveResponses| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use drive::{DriveRecord, Record, RecordKey};
+use drive::{DriveRecord, InlineFrames, Record, RecordKey};
 use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
@@ -18,7 +18,7 @@ use crate::protocol::heal::HealDepth;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;
-use crate::set::{BufferBudget, ErasureSet, HEDGE_DELAY};
+use crate::set::{BufferBudget, ErasureSet};
 use crate::shards::inline::{self, KeyRef};
 use crate::shards::missing_shards_error;
 
@@ -108,7 +108,7 @@ pub(crate) async fn fetch_record(
     slot: Slot,
     header: &RecordHeader,
 ) -> Result<Arc<Record>, Error> {
-    let mut replicas = set.fetch_replicas(record_key, slot, header);
+    let mut replicas = set.fetch_replicas(record_key, slot, header, InlineFrames::Small);
     let mut unknown = false;
     while let Some((_, replica)) = replicas.next().await {
         match replica {
@@ -347,7 +347,7 @@ impl ErasureSet {
             let response = if present.len() < header.write_quorum() {
                 responses.next().await
             } else {
-                let next = tokio::time::timeout(HEDGE_DELAY, responses.next());
+                let next = tokio::time::timeout(self.hedge.delay(), responses.next());
                 next.await.ok().flatten()
             };
             match response {

@@ -1,7 +1,10 @@
 //! The buffer of one block: from the process's upload pool, or on the heap.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use drive::{UploadBuffer, UploadPool};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::{Cause, Error};
 
@@ -12,6 +15,42 @@ pub(crate) const ALIGNMENT: usize = 4096;
 pub(crate) enum Buffer {
     Heap(Vec<u8>),
     Pooled(UploadBuffer),
+    Inline(InlineBuffer),
+}
+
+/// Limits the memory of large inline objects, with one permit per byte. Clones share the limit.
+///
+/// Their buffers live until the last drive has committed them. They are not taken from the upload
+/// pool, because a commit can itself wait for that pool.
+#[derive(Clone)]
+pub(crate) struct InlineBudget(Arc<Semaphore>);
+
+impl InlineBudget {
+    pub(crate) fn new(bytes: u64) -> Self {
+        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
+        Self(Arc::new(Semaphore::new(bytes.min(Semaphore::MAX_PERMITS))))
+    }
+
+    /// Allocates `len` bytes, unless that would exceed the limit.
+    pub(crate) fn try_allocate(&self, len: usize) -> Option<Buffer> {
+        let permit = Arc::clone(&self.0).try_acquire_many_owned(u32::try_from(len).ok()?);
+        Some(Buffer::Inline(InlineBuffer {
+            _permit: permit.ok()?,
+            bytes: vec![0; len],
+        }))
+    }
+}
+
+/// Heap memory that counts against an [`InlineBudget`].
+pub(crate) struct InlineBuffer {
+    _permit: OwnedSemaphorePermit,
+    bytes: Vec<u8>,
+}
+
+impl AsRef<[u8]> for InlineBuffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl Buffer {
@@ -42,7 +81,7 @@ impl Buffer {
     /// Returns the content.
     pub(crate) fn as_mut(&mut self) -> &mut [u8] {
         match self {
-            Self::Heap(bytes) => bytes,
+            Self::Heap(bytes) | Self::Inline(InlineBuffer { bytes, .. }) => bytes,
             Self::Pooled(buffer) => buffer.as_mut(),
         }
     }
@@ -52,6 +91,7 @@ impl Buffer {
         match self {
             Self::Heap(bytes) => Bytes::from(bytes),
             Self::Pooled(buffer) => Bytes::from_owner(buffer),
+            Self::Inline(buffer) => Bytes::from_owner(buffer),
         }
     }
 }

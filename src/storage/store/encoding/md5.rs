@@ -25,8 +25,11 @@ const BATCH_DELAY: Duration = Duration::from_millis(16);
 /// happens concurrently, takes about as long.
 const URGENT_BATCH_DELAY: Duration = Duration::from_millis(4);
 
-/// The number of worker threads. With two, a second upload need not wait for the first one's block.
-const THREADS: usize = 2;
+/// Returns the number of worker threads. With at least two, a second upload need not wait for the
+/// first one's block.
+fn thread_count(cores: usize) -> usize {
+    (cores / 4).clamp(2, 16)
+}
 
 /// The worker threads that hash large bodies outside the async runtime.
 pub(crate) struct Md5Pool {
@@ -58,6 +61,8 @@ struct QueueState {
     urgent_since: Option<Instant>,
     /// The number of unfinished streams.
     active_streams: usize,
+    /// The number of worker threads.
+    threads: usize,
     closed: bool,
 }
 
@@ -70,7 +75,7 @@ impl QueueState {
         if self.streams.is_empty() {
             return None;
         }
-        let few = self.active_streams <= THREADS;
+        let few = self.active_streams <= self.threads;
         let all = self.streams.len() >= self.active_streams.min(Md5::lanes());
         if few || all {
             return Some(Duration::ZERO);
@@ -91,7 +96,7 @@ impl QueueState {
 
     /// Removes the streams that one thread hashes together.
     fn take_batch(&mut self) -> Vec<Arc<Stream>> {
-        let limit = if self.active_streams <= THREADS {
+        let limit = if self.active_streams <= self.threads {
             1
         } else {
             Md5::lanes()
@@ -150,8 +155,9 @@ impl Md5Pool {
         let queue = Arc::new(Queue::default());
         let threads = match Handle::current().runtime_flavor() {
             RuntimeFlavor::CurrentThread => 0,
-            _ => THREADS,
+            _ => thread_count(Handle::current().metrics().num_workers()),
         };
+        queue.state.lock().threads = threads;
         for _ in 0..threads {
             let queue = Arc::clone(&queue);
             // Panic on failure: without workers, uploads would hang forever.
@@ -318,6 +324,13 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_md5_is_correct_on_current_thread_runtime() {
+        hash_many().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 16)]
+    async fn threads_follow_cores() {
+        assert_eq!([1, 2, 256].map(thread_count), [2, 2, 16]);
+        assert_eq!(Md5Pool::new().threads, 4);
         hash_many().await;
     }
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drive::{NO_SHARD, RecordsRequest, VersionSelector};
+use drive::{InlineFrames, NO_SHARD, RecordsRequest, VersionSelector};
 use quorum::{DecidedRecord, DriveMask, History, QuorumResponses};
 use types::{DataLocation, RecordHeader};
 
@@ -217,6 +217,7 @@ impl HealTarget<'_> {
             slot: self.key_ref.slot,
             record_key: Arc::clone(&self.key_ref.record_key),
             selector: VersionSelector::Exact(same_data.created_seq, same_data.seq),
+            frames: InlineFrames::All,
         });
         let read_error = |_| Error::Unavailable(Cause::ShardUnreadable);
         let found = records.await.map_err(read_error)?.pop();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drive::{RecordKey, Scan, ScanPage, Status};
+use drive::{RecordKey, Scan, ScanPage, ScanRecord, Status};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorum::{ListDecision, ProtocolRule, is_rule_disabled};
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::error::{Cause, Error};
 use crate::list::ListView;
-use crate::set::{ErasureSet, HEDGE_DELAY};
+use crate::set::ErasureSet;
 
 /// One drive's scan.
 pub(crate) struct Cursor {
@@ -24,11 +24,25 @@ pub(crate) struct Cursor {
 impl Cursor {
     /// Returns the current record key.
     pub(crate) fn record_key(&self) -> Option<&[u8]> {
-        let record = self.page.records.get(self.offset)?;
+        self.key_of(self.page.records.get(self.offset)?)
+    }
+
+    fn key_of(&self, record: &ScanRecord) -> Option<&[u8]> {
         let from = usize::try_from(record.record_key.start).ok()?;
         self.page
             .key_bytes
             .get(from..usize::try_from(record.record_key.end).ok()?)
+    }
+
+    /// Inserts the drive's previous page before the current one. Neither has been consumed.
+    fn prepend(&mut self, previous: ScanPage) -> Result<(), Error> {
+        let shift = u32::try_from(previous.key_bytes.len()).map_err(|_| Error::Damaged)?;
+        for record in &mut self.page.records {
+            record.record_key = record.record_key.start + shift..record.record_key.end + shift;
+        }
+        self.page.key_bytes.splice(0..0, previous.key_bytes);
+        self.page.records.splice(0..0, previous.records);
+        Ok(())
     }
 
     /// Returns whether the page has been consumed.
@@ -88,7 +102,11 @@ impl SetScan {
                 Some(Status::Online | Status::ReadOnly | Status::Full)
             )
         };
-        let mut voters: Vec<usize> = (0..set.len()).filter(is_voting).collect();
+        // Listings spread over the drives, but the pages of one listing use the same caches.
+        let hash = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &scan.prefix);
+        let first = usize::from(hash.to_le_bytes()[0]) + set.number;
+        let rotated = (first..first + set.len()).map(|index| index % set.len());
+        let mut voters: Vec<usize> = rotated.filter(is_voting).collect();
         let needed = if is_rule_disabled(ProtocolRule::ListByQuorum) {
             1
         } else {
@@ -123,6 +141,69 @@ impl SetScan {
         }
         this.refill().await?;
         Ok(this)
+    }
+
+    /// Starts a scan for the set's share of a listing page of `scan.max_records` entries.
+    ///
+    /// The set has about one in `divisor` keys, but may have every common prefix. `is_grouped`
+    /// returns whether a key belongs to one. A wrong estimate affects only the cost.
+    pub(crate) async fn start_share(
+        set: &Arc<ErasureSet>,
+        scan: Scan,
+        divisor: usize,
+        is_grouped: impl Fn(&str) -> bool,
+    ) -> Result<Self, Error> {
+        let page_len = scan.max_records;
+        let share = Scan {
+            max_records: add_margin(page_len.div_ceil(divisor)).min(page_len),
+            ..scan.clone()
+        };
+        let mut this = Self::start(set, share).await?;
+        let Some(sample) = this.cursors.first() else {
+            return Ok(this);
+        };
+        let records = &sample.page.records;
+        let entries_covered = |record: &ScanRecord| {
+            if !scan.selector.is_listed(&record.header) {
+                return 0;
+            }
+            let key = sample.key_of(record).and_then(object_key);
+            if key.is_some_and(&is_grouped) {
+                1
+            } else {
+                divisor
+            }
+        };
+        let covered = records.iter().map(entries_covered).sum();
+        // Sets start concurrently, whereas the merge refills them one after another.
+        let missing = estimate_missing(page_len, records.len(), covered);
+        if missing == 0 || this.extend_first_pages(missing).await? {
+            Ok(this)
+        } else {
+            Self::start(set, scan).await
+        }
+    }
+
+    /// Appends up to `count` records to each cursor of a new scan. Returns `false` if a drive was
+    /// replaced meanwhile, which leaves the scan unusable.
+    async fn extend_first_pages(&mut self, count: usize) -> Result<bool, Error> {
+        let mut first_pages = Vec::new();
+        let mut due = Vec::new();
+        for (cursor_index, cursor) in self.cursors.iter_mut().enumerate() {
+            let mut page = std::mem::take(&mut cursor.page);
+            due.extend(page.next.is_some().then_some(cursor_index));
+            cursor.page.next = page.next.take();
+            first_pages.push((cursor.drive_index, page));
+        }
+        self.scan.max_records = count;
+        self.fetch(due).await?;
+        for (cursor, (drive_index, page)) in self.cursors.iter_mut().zip(first_pages) {
+            if cursor.drive_index != drive_index {
+                return Ok(false);
+            }
+            cursor.prepend(page)?;
+        }
+        Ok(true)
     }
 
     /// Fetches the next page for every exhausted cursor that has one.
@@ -160,7 +241,7 @@ impl SetScan {
             let response = if self.spare_drives.is_empty() {
                 Ok(running.next().await)
             } else {
-                timeout(HEDGE_DELAY, running.next()).await
+                timeout(self.set.hedge.delay(), running.next()).await
             };
             let cursor_to_retry = match response {
                 Ok(None) => return Err(NO_READ_QUORUM),
@@ -265,7 +346,7 @@ impl SetScan {
     }
 
     /// Advances all cursors to the index key `start`.
-    pub(crate) async fn seek(&mut self, start: &[u8]) -> Result<(), Error> {
+    pub(crate) fn seek(&mut self, start: &[u8]) {
         for cursor in &mut self.cursors {
             while cursor
                 .record_key()
@@ -280,7 +361,6 @@ impl SetScan {
                 }
             }
         }
-        self.refill().await
     }
 
     /// Rescans from `start`, just after the last returned key, on the drives that considered that
@@ -359,6 +439,22 @@ impl SetScan {
             listing,
         }))
     }
+}
+
+/// Adds three standard deviations to an expected number of hashed keys, and one key that the merge
+/// reads ahead.
+fn add_margin(expected: usize) -> usize {
+    expected.saturating_add(3 * expected.isqrt() + 1)
+}
+
+/// Estimates how many more records a set must supply for a page of `page_len` entries, if the
+/// `fetched` ones span `covered` entries of the merged listing. The total is at most one page.
+fn estimate_missing(page_len: usize, fetched: usize, covered: usize) -> usize {
+    if covered >= page_len {
+        return 0;
+    }
+    let expected = page_len.saturating_mul(fetched) / covered.max(1);
+    add_margin(expected).min(page_len).saturating_sub(fetched)
 }
 
 /// Reads a page, and fails unless it counts toward quorum: a drive can be replaced during a listing

@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{
-    Discard, DriveRecord, DriveRecords, Fence, RecordKey, RecordsRequest, Scan, VersionSelector,
+    Discard, DriveRecord, DriveRecords, Fence, InlineFrames, RecordKey, RecordsRequest, Scan,
+    VersionSelector,
 };
 use futures_util::future::join_all;
 use futures_util::stream::{self, StreamExt};
@@ -256,6 +257,7 @@ async fn fenced_read_all(
         slot: fence.slot,
         record_key: Arc::clone(record_key),
         selector,
+        frames: InlineFrames::Small,
     };
     let responses = set
         .drives

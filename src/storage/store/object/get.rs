@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drive::{Record, RecordsRequest, VersionSelector};
+use drive::{InlineFrames, Record, RecordsRequest, VersionSelector};
 use quorum::{DecidedRecord, ReadDecision, RecoveryDecision, VersionsDecision};
 use types::{DataLocation, RecordHeader, RecordKind, VersionId};
 
@@ -37,7 +37,8 @@ impl ErasureSet {
         loc: &KeyLocation,
         version: Option<VersionId>,
     ) -> Result<StoredVersion, Error> {
-        self.find_record(loc, version, false).await
+        self.find_record(loc, version, false, InlineFrames::All)
+            .await
     }
 
     /// Like [`Self::find`], but can return a delete marker as a version without data.
@@ -46,10 +47,11 @@ impl ErasureSet {
         loc: &KeyLocation,
         version: Option<VersionId>,
         accepts_marker: bool,
+        frames: InlineFrames,
     ) -> Result<StoredVersion, Error> {
         let mut retried = None;
         let (header, responses, record) = loop {
-            let found = self.read_requested(loc, version).await?;
+            let found = self.read_requested(loc, version, frames).await?;
             let (header, responses) = found.ok_or_else(|| not_found_error(version))?;
             if header.kind == RecordKind::DeleteMarker && !accepts_marker {
                 return Err(Error::DeleteMarker {
@@ -104,10 +106,11 @@ impl ErasureSet {
         self: &Arc<Self>,
         loc: &KeyLocation,
         version: Option<VersionId>,
+        frames: InlineFrames,
     ) -> Result<Option<(RecordHeader, DriveResponses)>, Error> {
         let (mut selector, mut fallback) = self.selectors_for(version);
         loop {
-            let found = self.read_version(loc, selector).await?;
+            let found = self.read_version(loc, selector, frames).await?;
             let found = found.filter(|(header, _)| is_requested(version, header));
             match fallback.take().filter(|_| found.is_none()) {
                 Some(next) => selector = next,
@@ -146,6 +149,7 @@ impl ErasureSet {
         self: &Arc<Self>,
         loc: &KeyLocation,
         selector: VersionSelector,
+        frames: InlineFrames,
     ) -> Result<Option<(RecordHeader, DriveResponses)>, Error> {
         let mut selector = selector;
         loop {
@@ -154,6 +158,7 @@ impl ErasureSet {
                 slot: loc.slot,
                 record_key: Arc::clone(&loc.record_key),
                 selector,
+                frames,
             };
             let initial = self.standard.read_quorum().max(self.standard.data());
             let step = |responses: &DriveResponses| match quorum::decide_read(
@@ -273,6 +278,7 @@ impl ErasureSet {
             slot: loc.slot,
             record_key: Arc::clone(&loc.record_key),
             selector: VersionSelector::All,
+            frames: InlineFrames::Small,
         };
         let drive_indices: Vec<usize> = (0..self.len()).collect();
         let initial = self.standard.read_quorum();
@@ -326,7 +332,10 @@ impl ErasureSet {
         loc: &KeyLocation,
     ) -> Result<Option<RecordHeader>, Error> {
         if self.has_majority() {
-            match self.read_version(loc, VersionSelector::Latest).await {
+            match self
+                .read_version(loc, VersionSelector::Latest, InlineFrames::Small)
+                .await
+            {
                 Err(UNDECIDABLE) => {}
                 found => return Ok(found?.map(|(header, _)| header)),
             }
@@ -354,6 +363,7 @@ impl ErasureSet {
             slot: loc.slot,
             record_key: Arc::clone(&loc.record_key),
             selector: VersionSelector::All,
+            frames: InlineFrames::Small,
         };
         let drive_indices: Vec<usize> = (0..self.len()).collect();
         let presume = |responses: &DriveResponses| {

@@ -20,6 +20,7 @@ use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{LEASE_LOST, Lease};
+use crate::shards::unstage::UnstageGuard;
 
 impl ErasureSet {
     /// Locks the key, checks the preconditions and commits a new version.
@@ -48,6 +49,10 @@ impl ErasureSet {
         content: &StagedData,
     ) -> Result<PutOutput, Error> {
         let reencoded = self.reencode_inline_if_needed(loc, change, content).await?;
+        // With fewer data shards, a large inline object gets shard files.
+        let _unstage = reencoded
+            .as_ref()
+            .map(|(content, metadata)| UnstageGuard::for_staged(self, content, metadata));
         let (mut change, content) = match &reencoded {
             Some((content, metadata)) => {
                 let change = WriteParams {

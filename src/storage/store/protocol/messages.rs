@@ -17,8 +17,8 @@ use crate::protocol::queue::{
     EventContext, QueueAction, QueueReport, QueueSelection, TargetId, TargetStats,
 };
 use crate::protocol::write::{
-    CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, MetadataUpdate, NewUpload, PutOutput,
-    StagedData, Versioning, WriteParams,
+    CompleteParams, DeleteOutput, DeleteParams, LARGE_INLINE_MAX, MetadataUpdate, NewUpload,
+    PutOutput, StagedData, Versioning, WriteParams,
 };
 use crate::record::location::SlotMask;
 use crate::record::metadata::{Extent, ObjectMetadata};
@@ -196,7 +196,7 @@ impl StagedVersion {
     /// Returns the staged data. Fails if the frames do not match the extent.
     pub(crate) fn content(&self) -> Result<StagedData, Error> {
         let extent = match self.metadata.extents.as_slice() {
-            [extent] if extent.size <= INLINE_MAX => Some(extent),
+            [extent] if extent.size <= LARGE_INLINE_MAX => Some(extent),
             _ => None,
         };
         let frames = match (self.data_location, &self.frames) {

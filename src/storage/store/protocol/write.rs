@@ -5,7 +5,9 @@ use std::sync::atomic::AtomicBool;
 use bytes::Bytes;
 use crypto::Envelope;
 use quorum::DriveMask;
-use types::{DataLocation, Etag, Retention, SequenceNumber, StorageClass, Timestamp, VersionId};
+use types::{
+    DataLocation, Etag, Geometry, Retention, SequenceNumber, StorageClass, Timestamp, VersionId,
+};
 
 use crate::encoding::block::EncodedBlock;
 use crate::error::Error;
@@ -15,8 +17,23 @@ use crate::protocol::queue::EventContext;
 use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
 use crate::record::receipt::Receipt;
 
-/// The maximum size in bytes of an inline object, whose shards are sent with the commit.
+/// Objects of up to this many bytes are always inline: their shards are sent with the commit.
 pub const INLINE_MAX: u64 = 128 << 10;
+/// The largest inline object in bytes: 1 MiB and the overhead of its encryption.
+pub(crate) const LARGE_INLINE_MAX: u64 = (1 << 20) + 256;
+/// With this many data shards, an object of 1 MiB has shards of 128 KiB.
+const LARGE_INLINE_DATA_SHARDS_MIN: usize = 8;
+
+/// Returns the largest stored size in bytes at which a new object may be inline (decision 0096).
+///
+/// Only the writer applies this limit. Everything else goes by the record.
+pub(crate) fn inline_limit(geometry: Geometry) -> u64 {
+    if geometry.data() >= LARGE_INLINE_DATA_SHARDS_MIN {
+        LARGE_INLINE_MAX
+    } else {
+        INLINE_MAX
+    }
+}
 
 /// A bucket's versioning state, ordered by how much data it retains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drive::{Fence, RecordKey, RecordsRequest, VersionSelector};
+use drive::{Fence, InlineFrames, RecordKey, RecordsRequest, VersionSelector};
 use futures_util::future::join_all;
 use quorum::DriveMask;
 use types::{BucketId, ObjectKey, SequenceNumber};
@@ -23,6 +23,7 @@ pub(crate) fn fence_request(fence: Fence) -> RecordsRequest {
         slot: fence.slot,
         record_key: Arc::new(RecordKey::object(BucketId::from_u64(0), &key)),
         selector: VersionSelector::CreatedAt(SequenceNumber::ZERO),
+        frames: InlineFrames::Small,
     }
 }
 

@@ -3,7 +3,7 @@
 //! Any read quorum gives a correct result, so the choice affects only the cost. Tiny objects get
 //! fewer data shards, so that a read quorum has all of their data.
 
-use drive::{DriveRecord, DriveRecords};
+use drive::{DriveRecord, DriveRecords, InlineFrames};
 use quorum::DriveMask;
 use types::{DataLocation, Geometry, NodeId, RecordKind};
 
@@ -76,7 +76,7 @@ impl ErasureSet {
     }
 
     /// Returns how many drives a lookup needs if they all respond like one that returned `records`.
-    pub(crate) fn drives_needed(&self, records: &DriveRecords) -> usize {
+    pub(crate) fn drives_needed(&self, records: &DriveRecords, frames: InlineFrames) -> usize {
         let quorum = self.standard.read_quorum();
         match records.first() {
             None => quorum,
@@ -85,7 +85,9 @@ impl ErasureSet {
                 committed: false, ..
             }) => self.len(),
             Some(DriveRecord { header, .. })
-                if header.kind == RecordKind::Object && header.location == DataLocation::Inline =>
+                if frames == InlineFrames::All
+                    && header.kind == RecordKind::Object
+                    && header.location == DataLocation::Inline =>
             {
                 quorum.max(header.geometry.data())
             }

@@ -1,14 +1,15 @@
 //! Hedged reads of a key's records from the drives of a set.
 
-use drive::{DriveRecords, RecordsRequest, VersionSelector};
+use drive::{DriveRecords, InlineFrames, RecordsRequest, VersionSelector};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::error::{Cause, Error};
+use crate::set::hedge::HedgeTimer;
 use crate::set::leaseholder::FENCED;
-use crate::set::{DriveResponses, ErasureSet, HEDGE_DELAY, QuorumRole};
+use crate::set::{DriveResponses, ErasureSet, QuorumRole};
 
 /// A drive's index, its quorum role at the time of the request, and its result.
 type Response = (usize, QuorumRole, Result<DriveRecords, drive::Error>);
@@ -38,9 +39,9 @@ impl<Q: Fn(usize) -> F, F: Future<Output = Response>> Requests<Q, F> {
     }
 
     /// Waits for the next response, and queries more drives each time that it is late.
-    async fn next(&mut self, is_lookup: bool) -> Option<Response> {
+    async fn next(&mut self, hedge: &HedgeTimer, is_lookup: bool) -> Option<Response> {
         while self.sent < self.order.len() {
-            if let Ok(next) = timeout(HEDGE_DELAY, self.running.next()).await {
+            if let Ok(next) = timeout(hedge.delay(), self.running.next()).await {
                 return next;
             }
             if self.hedged.is_empty() {
@@ -92,7 +93,7 @@ impl ErasureSet {
         };
         self.stragglers.sort_slow_last(&mut requests.order);
         let mut local_response = None;
-        let is_lookup = request.raise_fence.is_none() && request.selector != VersionSelector::All;
+        let is_lookup = is_lookup(request);
         if is_lookup
             && requests
                 .order
@@ -102,13 +103,13 @@ impl ErasureSet {
             requests.send(1);
             local_response = requests.running.next().now_or_never().flatten();
             if let Some((_, _, Ok(records))) = &local_response {
-                initial = self.drives_needed(records);
+                initial = self.drives_needed(records, request.frames);
             }
         }
         requests.send(initial.saturating_sub(requests.sent));
         let decided = loop {
             let next = match local_response.take() {
-                None => requests.next(is_lookup).await,
+                None => requests.next(&self.hedge, is_lookup).await,
                 ready => ready,
             };
             match next.ok_or(Error::Unavailable(Cause::ReadQuorum))? {
@@ -134,8 +135,8 @@ impl ErasureSet {
             }
         };
         let mut late = requests.hedged.intersection(responses.votes.pending());
-        while lacks_data(&decided, &responses) {
-            match timeout(HEDGE_DELAY, requests.running.next()).await {
+        while request.frames == InlineFrames::All && lacks_data(&decided, &responses) {
+            match timeout(self.hedge.delay(), requests.running.next()).await {
                 Ok(Some((drive_index, role, Ok(records)))) => {
                     self.add_response(request, &mut responses, drive_index, role, records);
                 }
@@ -173,10 +174,20 @@ impl ErasureSet {
     /// Queries one drive, and also returns its quorum role at the time of the request.
     async fn query_drive(&self, request: &RecordsRequest, drive_index: usize) -> Response {
         let role = self.quorum_role(drive_index);
+        let started = Instant::now();
         let records = match self.drives.get(drive_index) {
             Some(drive) => drive.read_records(request.clone()).await,
             None => Err(drive::Error::Missing),
         };
+        // Other requests can include a sync or a long history.
+        if records.is_ok() && is_lookup(request) {
+            self.hedge.record(drive_index, started.elapsed());
+        }
         (drive_index, role, records)
     }
+}
+
+/// Returns whether a request is an unfenced read of one version.
+fn is_lookup(request: &RecordsRequest) -> bool {
+    request.raise_fence.is_none() && request.selector != VersionSelector::All
 }

@@ -20,6 +20,9 @@ pub struct StoreServices {
     pub transport: Arc<dyn ForwardTransport>,
     /// The buffers in which uploads are encoded. The local drives should share them.
     pub upload_pool: UploadPool,
+    /// The bytes that uncommitted inline objects above [`crate::INLINE_MAX`] may occupy. Further
+    /// ones get shard files.
+    pub inline_memory: u64,
     /// The node whose drives lookups prefer, if any.
     pub local_node: Option<NodeId>,
     /// Authenticates encrypted versions. Only tests run without it.

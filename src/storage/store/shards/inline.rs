@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drive::RecordKey;
+use drive::{InlineFrames, RecordKey};
 use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
 use futures_util::StreamExt;
 use quorum::ShardHealth;
@@ -114,8 +114,9 @@ pub(crate) async fn gather(
     let mut unknown = false;
     let mut replicas = None;
     while !enough(&shards) {
-        let replicas = replicas
-            .get_or_insert_with(|| set.fetch_replicas(&key_ref.record_key, key_ref.slot, header));
+        let replicas = replicas.get_or_insert_with(|| {
+            set.fetch_replicas(&key_ref.record_key, key_ref.slot, header, InlineFrames::All)
+        });
         let Some((drive_index, replica)) = replicas.next().await else {
             break;
         };

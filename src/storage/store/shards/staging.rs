@@ -20,7 +20,7 @@ use crate::encoding::block::{Block, BlockLayout, EncodedBlock};
 use crate::encoding::buffers::Buffer;
 use crate::encoding::digest::{Digests, md5_of};
 use crate::error::{Cause, Error, WriteError};
-use crate::protocol::write::{INLINE_MAX, StagedData};
+use crate::protocol::write::{INLINE_MAX, StagedData, inline_limit};
 use crate::record::data_ids::DataIdGenerator;
 use crate::record::location::KeyLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
@@ -98,12 +98,13 @@ impl ErasureSet {
         body: &mut B,
     ) -> Result<(StagedData, ObjectMetadata), WriteError<B::Error>> {
         self.wait_for_writable_drives(class).await;
-        let is_small = size == 0 || size <= INLINE_MAX && loc.part == 0;
-        let geometry = if is_small {
-            self.geometry_for_size(self.geometry(class), size)
+        let (geometry, block) = if loc.part == 0 {
+            let geometry = self.geometry_for_size(self.geometry(class), size);
+            (geometry, self.allocate_inline_block(geometry, size))
         } else {
-            self.geometry(class)
+            (self.geometry(class), None)
         };
+        let is_small = size == 0 || block.is_some();
         let data = match (is_small, body.salt()) {
             // The salt is random and not secret, so using it as the ID saves a system call.
             (true, Some(salt)) => DataId::from_bytes(salt),
@@ -129,9 +130,11 @@ impl ErasureSet {
             expect_end(body, 0, 0).await?;
             extent.md5 = md5_of(&[]);
             (None, DriveMask::all(self.len()))
-        } else if is_small {
+        } else if let Some(block) = block {
             extent.data_location = DataLocation::Inline;
-            let (encoded, md5, crc) = self.encode_inline(geometry, &key, size, body).await?;
+            let (encoded, md5, crc) = self
+                .encode_inline(block, geometry, &key, size, body)
+                .await?;
             extent.md5 = md5;
             extent.crc = crc;
             (Some(encoded), DriveMask::all(self.len()))
@@ -161,19 +164,28 @@ impl ErasureSet {
         Ok((content, metadata))
     }
 
+    /// Returns the block for an object of `size` bytes, or `None` if it is not to be inline.
+    fn allocate_inline_block(&self, geometry: Geometry, size: u64) -> Option<Block> {
+        if !(1..=inline_limit(geometry)).contains(&size) {
+            return None;
+        }
+        let layout = BlockLayout::dense(geometry, usize::try_from(size).ok()?);
+        let buffer = if size <= INLINE_MAX {
+            Buffer::unpooled(layout.buffer_len())
+        } else {
+            self.inline_budget.try_allocate(layout.buffer_len())?
+        };
+        Some(Block::new(buffer, layout))
+    }
+
     async fn encode_inline<B: Body>(
         &self,
+        mut block: Block,
         geometry: Geometry,
         key: &ShardKey,
         size: u64,
         body: &mut B,
     ) -> Result<(EncodedBlock, [u8; 16], u64), WriteError<B::Error>> {
-        let len = usize::try_from(size).map_err(|_| Error::BodyLength {
-            received: 0,
-            expected: size,
-        })?;
-        let block_layout = BlockLayout::dense(geometry, len);
-        let mut block = Block::new(Buffer::unpooled(block_layout.buffer_len()), block_layout);
         let mut remainder = Bytes::new();
         fill_block(&mut block, body, &mut remainder, size).await?;
         if !remainder.is_empty() {
@@ -186,7 +198,13 @@ impl ErasureSet {
         expect_end(body, size, size).await?;
         let encoded = block.encode(&self.codec(geometry), key, 0);
         let chunks: Vec<Bytes> = encoded.data().collect();
-        let (md5, crc) = Digests::compute(&chunks, body.take_md5_input().as_deref());
+        let (md5, crc) = if size <= INLINE_MAX {
+            Digests::compute(&chunks, body.take_md5_input().as_deref())
+        } else {
+            let mut digests = Digests::new(&self.md5);
+            digests.update(chunks, body.take_md5_input()).await?;
+            digests.finish().await?
+        };
         Ok((encoded, md5, crc))
     }
 

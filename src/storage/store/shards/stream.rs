@@ -24,7 +24,9 @@ use crate::shards::{ExtentReader, ShardReaders, Verification, inline};
 const READ_AHEAD: usize = 2;
 /// Read-ahead is disabled above this many concurrent bodies. They keep the drives busy anyway, and
 /// memory stays bounded.
-const MAX_READ_AHEAD_BODIES: usize = 16;
+const MAX_READ_AHEAD_BODIES: u64 = 16;
+/// A large upload pool raises that limit to one body per this many bytes.
+const POOL_BYTES_PER_READ_AHEAD_BODY: u64 = 16 << 20;
 /// The maximum number of bodies that are read on dedicated threads. Each buffers about ten blocks.
 const MAX_OFFLOADED_BODIES: usize = 8;
 /// Ranges below this many bytes would be sent before a dedicated thread had started.
@@ -344,9 +346,12 @@ impl ActiveRead {
 
     /// Returns how many stripes to read concurrently.
     fn read_ahead(&self) -> usize {
-        match self.0.active_reads.load(Ordering::Relaxed) {
-            ..=MAX_READ_AHEAD_BODIES => READ_AHEAD,
-            _ => 1,
+        let bodies = self.0.active_reads.load(Ordering::Relaxed) as u64;
+        let limit = self.0.services.upload_pool.capacity() / POOL_BYTES_PER_READ_AHEAD_BODY;
+        if bodies <= limit.max(MAX_READ_AHEAD_BODIES) {
+            READ_AHEAD
+        } else {
+            1
         }
     }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Drive, DriveRecord, Fence, MetaWrite, RecordKey, RecordsRequest, Status, VersionSelector,
+    Drive, DriveRecord, Fence, InlineFrames, MetaWrite, RecordKey, RecordsRequest, Status,
+    VersionSelector,
 };
 use futures_util::future::{BoxFuture, join_all, try_join_all};
 use types::{BucketId, Epoch, ObjectKey, Slot};
@@ -176,6 +177,7 @@ impl Store {
                     slot: loc.slot,
                     record_key: Arc::clone(&loc.record_key),
                     selector: VersionSelector::All,
+                    frames: InlineFrames::All,
                 };
                 async move {
                     let records = drive.read_records(request).await;

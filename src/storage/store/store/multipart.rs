@@ -5,7 +5,7 @@ pub(crate) mod listing;
 use std::sync::Arc;
 
 use crypto::Envelope;
-use drive::VersionSelector;
+use drive::{InlineFrames, VersionSelector};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use types::{BucketId, Etag, ObjectKey, RecordHeader, SequenceNumber, Timestamp};
@@ -100,7 +100,11 @@ impl<'a> Multipart<'a> {
             self.store
                 .lookup_across_pools(&location, |set| async move {
                     let found = set
-                        .read_version(&upload_loc.upload, VersionSelector::Latest)
+                        .read_version(
+                            &upload_loc.upload,
+                            VersionSelector::Latest,
+                            InlineFrames::Small,
+                        )
                         .await?;
                     let (header, responses) = found.ok_or(Error::NoSuchUpload)?;
                     let record = set

@@ -1,5 +1,6 @@
 //! The operations that outgoing replication needs. Unlike the others, they accept delete markers.
 
+use drive::InlineFrames;
 use drive::RecordKey;
 use futures_util::future::BoxFuture;
 use types::{BucketId, ObjectKey, VersionId};
@@ -18,12 +19,15 @@ impl Store {
         bucket: BucketId,
         key: &'a ObjectKey,
         version: VersionId,
+        frames: InlineFrames,
     ) -> BoxFuture<'a, Result<StoredVersion, Error>> {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
             let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
-            self.lookup_across_pools(&location, |set| set.find_record(&loc, Some(version), true))
-                .await
+            self.lookup_across_pools(&location, |set| {
+                set.find_record(&loc, Some(version), true, frames)
+            })
+            .await
         })
     }
 

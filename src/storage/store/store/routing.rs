@@ -222,6 +222,7 @@ impl Store {
         KeyLocator {
             slot_of: Arc::new(move |key| placement::locate(deployment, bucket, key).slot),
             relocation_sets,
+            pools: self.pools.snapshot(),
         }
     }
 

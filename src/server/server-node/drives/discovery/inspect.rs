@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -55,7 +56,17 @@ pub(crate) fn run_parallel<T: Send + 'static>(
     jobs: Vec<impl FnOnce() -> T + Send + 'static>,
     timeout: Duration,
 ) -> Vec<Option<T>> {
-    let deadline = Instant::now() + timeout;
+    run_until_stalled(jobs, timeout, &AtomicU64::new(0))
+}
+
+/// Like [`run_parallel`], but the timeout starts again whenever `progress` changes.
+pub(super) fn run_until_stalled<T: Send + 'static>(
+    jobs: Vec<impl FnOnce() -> T + Send + 'static>,
+    timeout: Duration,
+    progress: &AtomicU64,
+) -> Vec<Option<T>> {
+    let mut deadline = Instant::now() + timeout;
+    let mut steps = progress.load(Ordering::Relaxed);
     let mut running = Vec::new();
     for job in jobs {
         let (done, result) = mpsc::sync_channel(1);
@@ -64,11 +75,20 @@ pub(crate) fn run_parallel<T: Send + 'static>(
         thread::spawn(move || done.send(job()));
         running.push(result);
     }
-    let remaining = || deadline.saturating_duration_since(Instant::now());
-    running
-        .into_iter()
-        .map(|result| result.recv_timeout(remaining()).ok())
-        .collect()
+    let wait = |result: mpsc::Receiver<T>| loop {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        match result.recv_timeout(remaining.min(timeout / 20)) {
+            Err(mpsc::RecvTimeoutError::Timeout) => {}
+            received => return received.ok(),
+        }
+        let current = progress.load(Ordering::Relaxed);
+        if current != std::mem::replace(&mut steps, current) {
+            deadline = Instant::now() + timeout;
+        } else if remaining.is_zero() {
+            return None;
+        }
+    };
+    running.into_iter().map(wait).collect()
 }
 
 /// Inspects all directories of a node in parallel. Fails if one is inside a drive of MinIO.

@@ -199,3 +199,21 @@ fn secret_survives_any_drive_failure_during_redistribution() {
         assert_eq!(recovered, (step == 0, step == 1), "{failing} {step}");
     }
 }
+
+#[test]
+fn slow_job_outlasts_timeout_while_hung_job_is_abandoned() {
+    let timeout = std::time::Duration::from_secs(1);
+    let progress = Arc::new(std::sync::atomic::AtomicU64::new(0));
+    let job = |is_hung: bool| {
+        let progress = Arc::clone(&progress);
+        move || {
+            for _ in 0..20 {
+                std::thread::sleep(if is_hung { timeout * 60 } else { timeout / 10 });
+                progress.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            }
+        }
+    };
+    let results =
+        super::inspect::run_until_stalled(vec![job(true), job(false)], timeout, &progress);
+    assert_eq!(results, [None, Some(())]);
+}

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use drive::{DriveFormat, Fence, MetaWrite, RecordsRequest, VersionSelector, WatermarkUpdate};
+use drive::{
+    DriveFormat, Fence, InlineFrames, MetaWrite, RecordsRequest, VersionSelector, WatermarkUpdate,
+};
 use maintenance::StoreSync;
 use server_config::Endpoint;
 use server_host::fs_check::FsPolicy;
@@ -222,6 +224,7 @@ fn successive_replacements_are_fully_rebuilt() {
                 slot: Slot::new(5),
                 record_key: Arc::new(drive::RecordKey::object(fixture.node.bucket, &key("k"))),
                 selector: VersionSelector::CreatedAt(SequenceNumber::ZERO),
+                frames: InlineFrames::All,
             };
             let result = fixture.handle(index).read_records(old).await;
             assert!(matches!(result, Err(drive::Error::Fenced { .. })));

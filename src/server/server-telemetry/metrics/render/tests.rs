@@ -44,6 +44,9 @@ fn drive(path: &str, online: bool) -> DriveSnapshot {
         errors: u64::from(!online),
         batches: 5,
         reattachments: u64::from(online),
+        committer_reads: 0,
+        index_memory: 0,
+        index_memory_budget: 0,
         repairs: 0,
     }
 }

@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use drive::{
-    Commit, CommitAck, Discard, Drive, DriveFuture, Error, Fence, MemoryDrive, RecordKey,
-    RecordsRequest, VersionSelector,
+    Commit, CommitAck, Discard, Drive, DriveFuture, Error, Fence, InlineFrames, MemoryDrive,
+    RecordKey, RecordsRequest, VersionSelector,
 };
 use futures_util::FutureExt;
 use quorum::ProtocolRule;
@@ -229,6 +229,7 @@ pub(crate) fn commit(
             slot: fence.slot,
             record_key: record_key.clone(),
             selector: VersionSelector::All,
+            frames: InlineFrames::All,
         };
         let records = drive.read_records(request).now_or_never();
         let records = records.and_then(Result::ok).unwrap_or_default();
@@ -280,6 +281,7 @@ pub(crate) fn copy_fences(peer: &MemoryDrive, replacement: &MemoryDrive) {
                 slot,
                 record_key: Arc::clone(&record_key),
                 selector: VersionSelector::Latest,
+                frames: InlineFrames::All,
             };
             drive.read_records(request).now_or_never()
         };

@@ -109,6 +109,8 @@ impl Node {
         let configs = sets.iter().map(config).collect();
         let services = StoreServices {
             transport: Arc::new(forwarder),
+            // On wide sets, every other node writes objects above `INLINE_MAX` inline.
+            inline_memory: (local.node as u64 % 2) << 20,
             local_node: Some(NodeId::new(local.node as u64)),
             version_mac: Some(VersionMac::new(cluster_state.keyring_root())),
             bucket_state: Arc::new(maintenance::ClusterBucketState::new(&cluster_state)),

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, SNAPSHOT_INTERVAL_ENTRIES, State};
 use drive::{
-    Drive, DriveRecord, Fault, Identity, MemoryDrive, RecordKey, RecordsRequest, VersionSelector,
+    Drive, DriveRecord, Fault, Identity, InlineFrames, MemoryDrive, RecordKey, RecordsRequest,
+    VersionSelector,
 };
 use futures_util::FutureExt;
 use parking_lot::Mutex;
@@ -407,6 +408,7 @@ impl World {
             slot: self.slot(number),
             record_key: Arc::new(RecordKey::object(self.bucket(), &key(number))),
             selector: VersionSelector::All,
+            frames: InlineFrames::All,
         };
         Some(drive.read_records(request).now_or_never()?.ok()?.to_vec())
     }

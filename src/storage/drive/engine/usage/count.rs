@@ -127,7 +127,10 @@ impl<'a> ChangeCounter<'a> {
                 add_record(&mut after, value);
             }
             self.budget = self.budget.saturating_sub(1);
-            self.budget > 0
+            // The remaining records would then add the same amounts to both sides.
+            let is_past_changes = !is_replaced && changed.peek().is_none();
+            let is_done = is_past_changes && before.is_saturated() && after.is_saturated();
+            self.budget > 0 && !is_done
         };
         let hash = self.shared.run_keys.filter_hash(record_key);
         if !self.flushed.is_absent_from_runs(hash)

@@ -535,3 +535,30 @@ fn metadata_is_charged_until_its_version_is_replaced() {
         assert!(expected.contains(&counters.overhead_bytes), "{counters:?}");
     }
 }
+
+#[test]
+fn new_version_is_counted_without_reading_a_whole_long_history() {
+    let mut fixture = Fixture::new();
+    let versioned = |header: &mut RecordHeader| {
+        header.version = VersionId::Versioned(header.seq);
+        header.size = header.seq.sequence;
+    };
+    fixture.put_all(0..1);
+    for _ in 0..40 {
+        let submit = |_| {
+            let next = fixture.next_commit(object(1, 0), versioned);
+            fixture.drive.commit(next)
+        };
+        for reply in (0..500).map(submit).collect::<Vec<_>>() {
+            fixture.runtime.block_on(reply).unwrap();
+        }
+    }
+    fixture.drive.flush();
+    fixture.commit(object(1, 0), versioned);
+    // The history exceeds `MAX_UNFLUSHED_COST`, so reading all of it would report a lag.
+    fixture.assert_matches_full_count();
+    // This replaces the null version at the other end of the history.
+    fixture.put_all(0..1);
+    fixture.drive.flush();
+    fixture.assert_matches_full_count();
+}

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use drive::{KeySpace, RecordKey, Scan, VersionSelector};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join_all};
 use futures_util::stream::{self, StreamExt};
 use quorum::ListDecision;
 use types::{BucketId, RecordHeader, SequenceNumber, Timestamp};
@@ -92,19 +92,10 @@ impl<'a> Multipart<'a> {
     /// [`Error::Unavailable`] if any set lacks a read quorum.
     pub fn list(self, request: &'a UploadsRequest) -> BoxFuture<'a, Result<UploadsPage, Error>> {
         Box::pin(async move {
-            let found = self.store.list_across_pools(|sets| async move {
-                let mut found: Vec<ScannedEntry> = Vec::new();
-                for set in &sets {
-                    found.extend(self.scan_uploads(set, request).await?);
-                }
-                Ok(found)
-            });
+            let found = self
+                .store
+                .list_across_pools(|sets| async move { self.scan_uploads(&sets, request).await });
             let mut found = found.await?;
-            let id =
-                |found: &ScannedEntry| found.1.as_ref().map(|(_, upload_loc, _)| upload_loc.id);
-            found.sort_by(|left, right| (&left.0, id(left)).cmp(&(&right.0, id(right))));
-            found
-                .dedup_by(|left, right| left.1.is_none() && right.1.is_none() && left.0 == right.0);
             let truncated = found.len() > request.max_entries;
             found.truncate(request.max_entries);
             let entries = stream::iter(found).map(load_entry).buffered(CONCURRENCY);
@@ -122,41 +113,69 @@ impl<'a> Multipart<'a> {
         sets: &[Arc<ErasureSet>],
         request: &UploadsRequest,
     ) -> Result<Vec<(UploadLocation, RecordHeader)>, Error> {
-        let mut found = Vec::new();
-        for set in sets {
-            let entries = self.scan_uploads(set, request).await?.into_iter();
-            let uploads = entries.filter_map(|(_, upload)| upload);
-            found.extend(uploads.map(|(header, upload_loc, _)| (upload_loc, header)));
-        }
-        found.sort_by(|(a, _), (b, _)| (a.key.as_str(), a.id).cmp(&(b.key.as_str(), b.id)));
-        found.truncate(request.max_entries);
-        Ok(found)
+        let entries = self.scan_uploads(sets, request).await?.into_iter();
+        let uploads = entries.filter_map(|(_, upload)| upload);
+        let headers = uploads.map(|(header, upload_loc, _)| (upload_loc, header));
+        Ok(headers.take(request.max_entries).collect())
     }
 
-    /// Returns one set's entries for a page, plus one more to detect truncation.
+    /// Returns the sorted entries of a page, plus one more to detect truncation.
     async fn scan_uploads(
         self,
-        set: &Arc<ErasureSet>,
+        sets: &[Arc<ErasureSet>],
         request: &UploadsRequest,
     ) -> Result<Vec<ScannedEntry>, Error> {
         let limit = request.max_entries + 1;
-        let mut scan = SetScan::start(set, build_scan(request, limit)).await?;
+        let divisors = self.store.pools.snapshot().share_divisors(sets);
+        let mut starts = Vec::new();
+        for (set, divisor) in sets.iter().zip(divisors) {
+            starts.push(async move {
+                let is_grouped = |key: &str| common_prefix(request, key).is_some();
+                let scan = build_scan(request, limit);
+                let mut scan = SetScan::start_share(set, scan, divisor, is_grouped).await?;
+                let first = self.next_entry(&mut scan, request).await?;
+                Ok::<_, Error>(first.map(|first| (first, scan)))
+            });
+        }
+        let mut scans: Vec<_> = try_join_all(starts).await?.into_iter().flatten().collect();
         let mut found: Vec<ScannedEntry> = Vec::new();
-        while found.len() < limit
-            && let Some((upload_loc, header)) = self.next_upload(set, &mut scan).await?
-        {
+        loop {
+            scans.sort_by(|left, right| sort_key(&right.0).cmp(&sort_key(&left.0)));
+            let Some((entry, mut scan)) = scans.pop() else {
+                return Ok(found);
+            };
+            // Several sets can have the same common prefix.
+            if entry.1.is_some() || found.last().map(sort_key) != Some(sort_key(&entry)) {
+                found.push(entry);
+            }
+            if found.len() == limit {
+                return Ok(found);
+            }
+            if let Some(next) = self.next_entry(&mut scan, request).await? {
+                scans.push((next, scan));
+            }
+        }
+    }
+
+    /// Returns the next upload or common prefix of one set.
+    async fn next_entry(
+        self,
+        scan: &mut SetScan,
+        request: &UploadsRequest,
+    ) -> Result<Option<ScannedEntry>, Error> {
+        let set = Arc::clone(&scan.set);
+        while let Some((upload_loc, header)) = self.next_upload(&set, scan).await? {
             let Some(prefix) = common_prefix(request, upload_loc.key.as_str()) else {
                 let key = upload_loc.key.as_str().to_owned();
-                found.push((key, Some((header, upload_loc, Arc::clone(set)))));
-                continue;
+                return Ok(Some((key, Some((header, upload_loc, set)))));
             };
-            if !request.was_on_earlier_page(prefix) {
-                found.push((prefix.to_owned(), None));
-            }
             let start = prefix_end(RecordKey::prefix(request.bucket, KeySpace::Uploads, prefix));
-            scan.seek(&start).await?;
+            scan.seek(&start);
+            if !request.was_on_earlier_page(prefix) {
+                return Ok(Some((prefix.to_owned(), None)));
+            }
         }
-        Ok(found)
+        Ok(None)
     }
 
     /// Returns the next upload of a scan that is neither completed nor aborted.
@@ -288,6 +307,13 @@ impl UploadsRequest {
         let after = self.after.as_ref();
         after.is_some_and(|(after, _)| after.starts_with(prefix) || after.as_str() >= prefix)
     }
+}
+
+fn sort_key((name, upload): &ScannedEntry) -> (&str, Option<SequenceNumber>) {
+    (
+        name,
+        upload.as_ref().map(|(_, upload_loc, _)| upload_loc.id),
+    )
 }
 
 fn build_scan(request: &UploadsRequest, max_records: usize) -> Scan {

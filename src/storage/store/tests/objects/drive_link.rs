@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, LocalDrive,
-    MetaWrite, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status,
-    VersionSelector, WatermarkUpdate,
+    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, InlineFrames,
+    LocalDrive, MetaWrite, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager,
+    Status, VersionSelector, WatermarkUpdate,
 };
 use parking_lot::Mutex;
 use types::{DataId, Epoch, RecordKind, SequenceNumber};
@@ -169,6 +169,7 @@ async fn discard(
         slot: commit.fence.slot,
         record_key: Arc::clone(&commit.record_key),
         selector: VersionSelector::All,
+        frames: InlineFrames::All,
     };
     let records = drive.read_records(request).await.unwrap_or_default();
     let records = records

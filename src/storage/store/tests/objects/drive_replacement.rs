@@ -9,7 +9,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{Drive, Fence, LocalDrive, RebuildState, RecordsRequest, Status, VersionSelector};
+use drive::{
+    Drive, Fence, InlineFrames, LocalDrive, RebuildState, RecordsRequest, Status, VersionSelector,
+};
 use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use store::{HealDepth, VerifiedDrive};
@@ -277,6 +279,7 @@ async fn raise_fence(
         slot,
         record_key: record_key(&history.key),
         selector: VersionSelector::Latest,
+        frames: InlineFrames::All,
     };
     drive.read_records(request).await.map(drop)
 }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Drive, Fault, Identity, MemoryDrive, RecordKey, RecordsRequest, VersionSelector};
+use drive::{
+    Drive, Fault, Identity, InlineFrames, MemoryDrive, RecordKey, RecordsRequest, VersionSelector,
+};
 use futures_util::StreamExt;
 use store::{
     Body, DeleteOutput, DeleteParams, Error, EtagPattern, ForwardTransport, ListPage, ListRequest,
@@ -343,6 +345,7 @@ pub(crate) async fn headers(drive: &MemoryDrive, name: &str) -> Vec<RecordHeader
         slot: slot_of(name),
         record_key: record_key(name),
         selector: VersionSelector::All,
+        frames: InlineFrames::All,
     };
     let records = drive.read_records(request).await.unwrap();
     records.iter().map(|record| record.header).collect()

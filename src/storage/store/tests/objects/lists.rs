@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use drive::Fault;
+use drive::{Fault, MemoryDrive};
 use proptest::prelude::{ProptestConfig, Strategy, any, proptest};
 use proptest::{collection, option, prop_oneof, sample};
 use quorum::ProtocolRule;
-use store::{ListItem, ListRequest, Store};
+use store::{ListItem, ListRequest, SlotPool, Store, StoreServices};
 use tokio::time::sleep;
 
-use crate::fixture::{Fixture, delete, in_paused_time, list_request, put, quiesce};
+use crate::fixture::{
+    Fixture, delete, deployment, grant, in_paused_time, list_request, put, quiesce,
+};
 
 type Model = BTreeMap<String, u64>;
 
@@ -110,9 +112,22 @@ fn requests() -> impl Strategy<Value = ListRequest> {
         })
 }
 
-async fn run_case(steps: Vec<Step>, requests: Vec<ListRequest>) {
-    let fixture = Fixture::new(2, 2);
-    let store = fixture.store(1);
+/// Starts a store with one set for each of the pool numbers, and returns it with all drives.
+pub(crate) fn store_with_sets(pools: &[u16]) -> (Store, Vec<MemoryDrive>) {
+    let mut configs = Vec::new();
+    let mut drives = Vec::new();
+    for pool in pools {
+        let fixture = Fixture::new(2, 2);
+        configs.push(fixture.set_config(*pool));
+        drives.extend(fixture.drives);
+    }
+    let store = Store::new(deployment(), configs, StoreServices::fixture());
+    grant(&store, 1);
+    (store, drives)
+}
+
+async fn run_case(sets: usize, steps: Vec<Step>, requests: Vec<ListRequest>) {
+    let (store, drives) = store_with_sets(&vec![0; sets]);
     let mut model = Model::new();
     for step in steps {
         match step {
@@ -125,11 +140,11 @@ async fn run_case(steps: Vec<Step>, requests: Vec<ListRequest>) {
                 model.remove(&name);
             }
             Step::Offline(drive_index) => {
-                fixture
-                    .drives
-                    .iter()
-                    .for_each(|drive| drive.clear_fault(Fault::Offline));
-                fixture.drives[drive_index].inject_fault(Fault::Offline);
+                for set in drives.chunks(4) {
+                    set.iter()
+                        .for_each(|drive| drive.clear_fault(Fault::Offline));
+                    set[drive_index].inject_fault(Fault::Offline);
+                }
             }
             Step::Quiesce => quiesce().await,
         }
@@ -146,13 +161,14 @@ async fn run_case(steps: Vec<Step>, requests: Vec<ListRequest>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn listing_matches_model(
+        sets in sample::select(vec![1, 4]),
         steps in steps(),
         requests in collection::vec(requests(), 1..12),
     ) {
-        in_paused_time(run_case(steps, requests));
+        in_paused_time(run_case(sets, steps, requests));
     }
 }
 
@@ -178,21 +194,25 @@ async fn listing_fails_without_read_quorum() {
 /// Pages from the empty replacement must not count as those of the original drive.
 #[tokio::test(start_paused = true)]
 async fn drive_replaced_during_listing_hides_no_key() {
-    let fixture = Fixture::new(1, 2);
-    let store = fixture.store(1);
-    fixture.drives[1].inject_fault(Fault::Offline);
-    put(&store, "k", b"on two drives").await;
-    fixture.drives[1].clear_fault(Fault::Offline);
-    let request = list_request("", None, 10);
-    fixture.drives[0].wipe();
-    fixture.drives[0].inject_fault(Fault::Stall);
-    let replace = async {
-        sleep(Duration::from_millis(1)).await;
-        fixture.drives[0].inject_fault(Fault::Rebuilding);
-        fixture.drives[0].clear_fault(Fault::Stall);
-    };
-    let (page, ()) = tokio::join!(store.list(&request), replace);
-    assert_eq!(page.unwrap().entries.len(), 1, "key is omitted");
+    for first in 0..3 {
+        let fixture = Fixture::new(1, 2);
+        let store = fixture.store(1);
+        let replaced = &fixture.drives[first];
+        let stale = &fixture.drives[(first + 1) % 3];
+        stale.inject_fault(Fault::Offline);
+        put(&store, "k", b"on two drives").await;
+        stale.clear_fault(Fault::Offline);
+        let request = list_request("", None, 10);
+        replaced.wipe();
+        replaced.inject_fault(Fault::Stall);
+        let replace = async {
+            sleep(Duration::from_millis(1)).await;
+            replaced.inject_fault(Fault::Rebuilding);
+            replaced.clear_fault(Fault::Stall);
+        };
+        let (page, ()) = tokio::join!(store.list(&request), replace);
+        assert_eq!(page.unwrap().entries.len(), 1, "key is omitted");
+    }
 }
 
 #[test]
@@ -236,5 +256,88 @@ async fn replaced_drive_does_not_count_twice() {
         let request = list_request("", None, 1);
         let ((), page) = tokio::join!(stall_in_turn, store.list(&request));
         assert_eq!(page.unwrap().entries[0].name(), "missed");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn listings_spread_over_drives_by_prefix() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
+    let scans = || fixture.drives.iter().map(MemoryDrive::scan_count);
+    for page in 0..8 {
+        let mut request = list_request("", None, 1);
+        request.after = Some(page.to_string());
+        store.list(&request).await.unwrap();
+    }
+    assert_eq!(scans().filter(|count| *count > 0).count(), 2);
+    for folder in 0..200 {
+        let request = list_request(&format!("{folder}/"), None, 1);
+        store.list(&request).await.unwrap();
+    }
+    assert!(scans().all(|count| (70..140).contains(&count)));
+}
+
+async fn put_all(store: &Store, names: impl Iterator<Item = String>) -> Model {
+    let model: Model = names.map(|name| (name, 0)).collect();
+    for name in model.keys() {
+        put(store, name, b"").await;
+    }
+    quiesce().await;
+    model
+}
+
+#[tokio::test(start_paused = true)]
+async fn sets_of_unequal_pools_supply_their_share_of_a_page() {
+    let (store, drives) = store_with_sets(&[0, 0, 0, 0, 0, 0, 0, 1]);
+    let assign = |slot: u16| SlotPool {
+        pool: u16::from(slot.is_multiple_of(3)),
+        relocating_from: None,
+    };
+    let slot_pools: Vec<_> = (0..types::Slot::COUNT).map(assign).collect();
+    store.set_slot_pools(&slot_pools);
+    let model = put_all(&store, (0..2_000).map(|number| number.to_string())).await;
+    let request = list_request("", Some("/"), 500);
+    check(&store, &model, &request).await;
+    let records: u64 = drives.iter().map(MemoryDrive::scanned_records).sum();
+    assert!(
+        records / 2 < 850,
+        "{records} records from read quorums of 2"
+    );
+    assert_eq!(drives.iter().map(MemoryDrive::scan_count).max(), Some(1));
+    check_pages(&store, &model, list_request("", None, 7)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn common_prefixes_on_all_sets_take_two_requests() {
+    let (store, drives) = store_with_sets(&[0; 8]);
+    let names = (0..2_400).map(|number| format!("{}/{number}", number % 150));
+    let model = put_all(&store, names).await;
+    let request = list_request("", Some("/"), 100);
+    check(&store, &model, &request).await;
+    assert_eq!(drives.iter().map(MemoryDrive::scan_count).max(), Some(2));
+    // One drive of a set fails between its two requests, while another delays the first round.
+    for first in 0..4 {
+        let (slow, failing) = (&drives[first], &drives[(first + 1) % 4]);
+        slow.inject_fault(Fault::Stall);
+        tokio::join!(check(&store, &model, &request), async {
+            sleep(Duration::from_millis(1)).await;
+            failing.inject_fault(Fault::ReadError);
+            slow.clear_fault(Fault::Stall);
+        });
+        failing.clear_fault(Fault::ReadError);
+    }
+    check_pages(&store, &model, list_request("", Some("/"), 20)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_page_fetches_no_further_page() {
+    for delimiter in [None, Some("/")] {
+        let (store, drives) = store_with_sets(&[0]);
+        let model = put_all(&store, (0..30).map(|number| format!("{number}/k"))).await;
+        check(&store, &model, &list_request("", delimiter, 10)).await;
+        assert_eq!(
+            drives.iter().map(MemoryDrive::scanned_records).max(),
+            Some(11)
+        );
     }
 }

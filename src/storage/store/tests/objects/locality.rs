@@ -43,7 +43,7 @@ fn on_first_node() -> StoreServices {
 #[tokio::test(start_paused = true)]
 async fn lookup_queries_local_drives_and_fewest_other_nodes_once() {
     let (fixture, store) = cluster();
-    for (size, remote) in [(4096, 1), (100_000, 2), (200_000, 1)] {
+    for (size, remote) in [(4096, 1), (100_000, 2), (200_000, 2), (1_100_000, 1)] {
         for number in 0..8 {
             let name = format!("{size}-{number}");
             let bytes = content(size, number);
@@ -194,5 +194,28 @@ async fn stalled_node_delays_one_lookup_once() {
             assert!(get(&store, "k").await.unwrap() == bytes);
         }
         assert!(started.elapsed().as_millis() < 100, "{size} {stalled}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn uniformly_slow_set_receives_no_hedged_reads() {
+    let (fixture, store) = cluster();
+    put(&store, "k", &content(100_000, 1)).await;
+    quiesce().await;
+    for expected in [16, 12, 12] {
+        fixture
+            .drives
+            .iter()
+            .for_each(|drive| drive.inject_fault(Fault::Stall));
+        let respond = async {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+            fixture
+                .drives
+                .iter()
+                .for_each(|drive| drive.clear_fault(Fault::Stall));
+        };
+        let lookup = async { assert!(tokio::join!(get(&store, "k"), respond).0.is_ok()) };
+        let (local, others) = reads_of(&fixture, lookup).await;
+        assert_eq!(local + others.iter().sum::<u64>(), expected);
     }
 }

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use drive::{Commit, Drive, Fault, Fence, MemoryDrive, RecordsRequest, VersionSelector};
+use drive::{
+    Commit, Drive, Fault, Fence, InlineFrames, MemoryDrive, RecordsRequest, VersionSelector,
+};
 use store::{Error, HealDepth, ScanStats, Store};
 use types::{Epoch, SequenceNumber};
 
@@ -41,6 +43,7 @@ async fn inject_interrupted_write(from: &[MemoryDrive], to: &[MemoryDrive]) {
             slot,
             record_key: record_key("k"),
             selector: VersionSelector::All,
+            frames: InlineFrames::All,
         });
         let found = records.await.unwrap().remove(0);
         let mut record = found.record.unwrap();

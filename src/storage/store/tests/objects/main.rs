@@ -17,6 +17,8 @@ mod foreign;
 mod format_level;
 mod heal_scan;
 mod heal_yield;
+mod index_cost;
+mod large_inline;
 mod lease_change;
 mod lease_moves;
 mod linear;

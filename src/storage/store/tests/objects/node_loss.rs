@@ -13,7 +13,7 @@ use crate::fixture::{
 };
 
 /// An inline object and one with shard files.
-const SIZES: [usize; 2] = [2_000, 200_000];
+const SIZES: [usize; 3] = [2_000, 1_050_000, 200_000];
 
 /// Returns an erasure set with EC:4 on nodes with four drives each.
 fn cluster(nodes: u8) -> Fixture {

@@ -337,6 +337,15 @@ async fn inconclusive_read_is_forwarded_to_leaseholder() {
         let owner = slot.index() % NODES;
         put(&nodes.stores[owner], name, b"old").await;
         quiesce().await;
+        // Listings avoid drives that were slow, and so see the interrupted write on drive 0.
+        let slow = &nodes.fixture.drives[2..];
+        slow.iter()
+            .for_each(|drive| drive.inject_fault(Fault::Stall));
+        for reader in &nodes.stores {
+            list_keys(reader).await;
+        }
+        slow.iter()
+            .for_each(|drive| drive.clear_fault(Fault::Stall));
         let others = &nodes.fixture.drives[1..];
         others
             .iter()

@@ -185,6 +185,22 @@ async fn relocate_all(store: &Store, label: &str) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn relocation_applies_the_inline_limit_of_the_destination() {
+    for (old, new, files) in [(12, 4, 1), (4, 12, 0)] {
+        let pools = TwoPools {
+            old: Fixture::new(old, 4),
+            new: Fixture::new(new, 4),
+        };
+        let bytes = content(1 << 20, 1);
+        put(&pools.store(1, &[]), "k", &bytes).await;
+        let store = pools.store(2, &all_slots_in(1, Some(0)));
+        relocate_all(&store, "large inline").await;
+        assert_eq!(pools.new.drives[0].files().len(), files);
+        assert!(get(&pools.store(3, &all_slots_in(1, None)), "k").await == Ok(bytes));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn relocation_is_transparent_to_clients() {
     let pools = TwoPools::new();
     let mut model = pools.fill().await;

@@ -229,3 +229,25 @@ async fn expire(
     }
     Ok(aborted)
 }
+
+#[tokio::test(start_paused = true)]
+async fn sets_supply_their_share_of_a_page_of_uploads() {
+    let (store, drives) = crate::lists::store_with_sets(&[0; 8]);
+    let mut created = Vec::new();
+    for number in 0..1_000 {
+        let name = format!("{}/{}", number % 3, number % 900);
+        let id = create(&store, &name).await.unwrap();
+        created.push((name, Some(id)));
+    }
+    created.sort();
+    quiesce().await;
+    let page = list(&store, &uploads_request("", None, 300)).await;
+    assert!(page.truncated && page_entries(&page) == created[..300]);
+    let records: u64 = drives.iter().map(drive::MemoryDrive::scanned_records).sum();
+    assert!(
+        records / 2 < 600,
+        "{records} records from read quorums of 2"
+    );
+    let folders = keys(&store, &uploads_request("", Some("/"), 9)).await;
+    assert_eq!(folders, ["0/", "1/", "2/"]);
+}

@@ -1,0 +1,202 @@
+//! Counts the index blocks that scans and commits visit.
+
+use std::sync::Arc;
+
+use types::{DataLocation, RecordKind, VersionId};
+
+use super::LocalDrive;
+use super::tests::{
+    commit, formatted_dir, mark_committed, open_drive, read_selected, runtime, seq_at, test_key,
+    wait_until,
+};
+use crate::api::{Commit, Drive, Error, Scan, ShardRead, VersionSelector};
+use crate::record_key::{KeySpace, RecordKey};
+
+fn write_run(drive: &LocalDrive, commits: impl Iterator<Item = Commit>) {
+    runtime().block_on(async {
+        let commits: Vec<_> = commits.collect();
+        for batch in commits.chunks(500) {
+            let replies: Vec<_> = batch
+                .iter()
+                .map(|next| drive.commit(next.clone()))
+                .collect();
+            for reply in replies {
+                reply.await.unwrap();
+            }
+        }
+    });
+    drive.flush();
+}
+
+/// Returns the lowest cost of several attempts, which excludes background work.
+fn blocks_visited(drive: &LocalDrive, mut operation: impl FnMut()) -> u64 {
+    let measure = |_| {
+        let before = drive.stats().blocks_visited;
+        operation();
+        drive.stats().blocks_visited.wrapping_sub(before)
+    };
+    (0..3).map(measure).min().unwrap()
+}
+
+/// Checks the sequences of the current versions under `prefix`, and returns the cost of the scan.
+fn scan_cost(drive: &LocalDrive, prefix: &str, expected: &[u64]) -> u64 {
+    let scan = Scan {
+        start: Vec::new(),
+        prefix: RecordKey::prefix(test_key("k").bucket(), KeySpace::Objects, prefix),
+        delimiter: None,
+        selector: VersionSelector::Latest,
+        max_records: 100,
+    };
+    blocks_visited(drive, || {
+        let page = runtime().block_on(async { drive.scan(scan.clone()).await });
+        let records = page.unwrap().records.into_iter();
+        let found: Vec<_> = records.map(|record| record.header.seq.sequence).collect();
+        assert_eq!(found, expected);
+    })
+}
+
+#[test]
+fn scan_skips_runs_outside_its_prefix() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
+    for day in 1..=5 {
+        write_run(
+            &drive,
+            std::iter::once(commit(&format!("{day}/log"), day, 0)),
+        );
+    }
+    for day in 1..=5 {
+        assert!(scan_cost(&drive, &format!("{day}/"), &[day]) <= 2);
+    }
+    scan_cost(&drive, "", &[1, 2, 3, 4, 5]);
+}
+
+fn version(key: &str, sequence: u64) -> Commit {
+    let mut next = commit(key, sequence, 0);
+    let header = &mut Arc::make_mut(&mut next.record).header;
+    header.version = VersionId::Versioned(header.seq);
+    next
+}
+
+#[test]
+fn scan_seeks_past_noncurrent_versions() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
+    let history = (1..=3_000).map(|sequence| version("k", sequence));
+    // This is the first key that can follow the history.
+    write_run(&drive, history.chain([version("k\u{1}", 3_001)]));
+    mark_committed(&drive, 2_980);
+    let expected: Vec<_> = (2_980..=3_000).rev().chain([3_001]).collect();
+    assert!(scan_cost(&drive, "k", &expected) <= 3 * drive.stats().runs);
+}
+
+/// Returns a later record of the same version: a metadata update or a tombstone.
+fn update(earlier: &Commit, sequence: u64, kind: RecordKind) -> Commit {
+    let mut next = earlier.clone();
+    let record = Arc::make_mut(&mut next.record);
+    record.header.seq = seq_at(sequence);
+    record.header.kind = kind;
+    if kind == RecordKind::Tombstone {
+        record.header.location = DataLocation::None;
+        record.files = Arc::new([]);
+    }
+    next
+}
+
+/// Commits a record, and waits until it is the only one that `selector` finds.
+fn supersede(drive: &LocalDrive, next: Commit, selector: VersionSelector) {
+    let sequence = next.record.header.seq.sequence;
+    runtime().block_on(drive.commit(next)).unwrap();
+    mark_committed(drive, sequence);
+    runtime().block_on(drive.probe_write()).unwrap();
+    wait_until(|| !drive.shared.prune_backlog.lock().is_loading);
+    let records = runtime().block_on(read_selected(drive, "k", selector));
+    assert_eq!(records.unwrap().len(), 1);
+}
+
+fn change_version(drive: &LocalDrive, earlier: &Commit, sequence: u64, kind: RecordKind) {
+    let selector = VersionSelector::CreatedAt(earlier.record.header.created_seq);
+    supersede(drive, update(earlier, sequence, kind), selector);
+}
+
+#[test]
+fn version_is_changed_without_reading_a_long_history() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
+    write_run(&drive, (1..=5_000).map(|sequence| version("k", sequence)));
+    let history = blocks_visited(&drive, || {
+        runtime()
+            .block_on(read_selected(&drive, "k", VersionSelector::Null))
+            .unwrap();
+    });
+    let mut created = 2_000;
+    let change = blocks_visited(&drive, || {
+        created += 1;
+        change_version(
+            &drive,
+            &version("k", created),
+            created + 5_000,
+            RecordKind::Tombstone,
+        );
+    });
+    let repeat = blocks_visited(&drive, || {
+        runtime().block_on(drive.commit(version("k", 7))).unwrap();
+    });
+    assert!(
+        2 * change.max(repeat) < history,
+        "{change}, {repeat} of {history}"
+    );
+    let mut conflicting = version("k", 7);
+    Arc::make_mut(&mut conflicting.record).header.size = 1;
+    let rejected = runtime().block_on(drive.commit(conflicting));
+    assert_eq!(rejected, Err(Error::SequenceConflict(seq_at(7))));
+}
+
+#[test]
+fn files_in_a_long_history_stay_until_their_last_record_is_removed() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
+    let data = |file| version("k", file).record.header.data_id;
+    let with_file = |sequence, location, file| {
+        let mut next = version("k", sequence);
+        let record = Arc::make_mut(&mut next.record);
+        record.header.location = location;
+        record.files = Arc::new([data(file)]);
+        next.inline = None;
+        next
+    };
+    let exists = |file| {
+        let read = ShardRead {
+            data: data(file),
+            offset: 0,
+            len: 1,
+            direct: false,
+        };
+        let reader = drive.read_shards(Arc::new([read.data]));
+        runtime().block_on(async { reader.read(read).await.is_ok() })
+    };
+    runtime().block_on(async {
+        for file in [2, 3] {
+            let mut stager = drive.stage(data(file), test_key("k")).await.unwrap();
+            stager.append(vec![1; 100].into()).await.unwrap();
+            stager.finish().await.unwrap();
+        }
+    });
+    let single = with_file(2, DataLocation::File, 2);
+    let completed = with_file(3, DataLocation::Parts, 3);
+    let completed_again = with_file(4, DataLocation::Parts, 3);
+    let oldest = [&commit("k", 1, 0), &single, &completed, &completed_again].map(Commit::clone);
+    write_run(
+        &drive,
+        oldest
+            .into_iter()
+            .chain((5..200).map(|sequence| version("k", sequence))),
+    );
+    change_version(&drive, &single, 200, RecordKind::Object);
+    change_version(&drive, &completed, 201, RecordKind::Tombstone);
+    assert!(exists(2) && exists(3));
+    change_version(&drive, &single, 202, RecordKind::Tombstone);
+    change_version(&drive, &completed_again, 203, RecordKind::Tombstone);
+    assert!(!exists(2) && !exists(3));
+    supersede(&drive, commit("k", 204, 0), VersionSelector::Null);
+}
