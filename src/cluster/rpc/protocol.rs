@@ -8,10 +8,10 @@ use tonic::Status;
 const NEWEST_HEADER: &str = "x-sarsen-protocol";
 const OLDEST_HEADER: &str = "x-sarsen-protocol-oldest";
 /// The newest supported version.
-const NEWEST_VERSION: u32 = 7;
+const NEWEST_VERSION: u32 = 8;
 /// The oldest supported version. A node of this version must understand every request that is sent
 /// without negotiation.
-const OLDEST_VERSION: u32 = 7;
+const OLDEST_VERSION: u32 = 8;
 /// The versions of the node protocol that this release supports.
 pub const PROTOCOL_VERSIONS: RangeInclusive<u32> = OLDEST_VERSION..=NEWEST_VERSION;
 
@@ -50,9 +50,9 @@ mod tests {
             headers.insert(NEWEST_HEADER, newest.into());
             check(&headers).map_err(|error| error.message().to_owned())
         };
-        assert_eq!((check_range(6, 7), check_range(7, 8)), (Ok(()), Ok(())));
-        assert!(check_range(6, 6).is_err());
-        let error = "incompatible protocols: server supports 7 to 7, caller 8 to 9";
-        assert_eq!(check_range(8, 9), Err(error.to_owned()));
+        assert_eq!((check_range(7, 8), check_range(8, 9)), (Ok(()), Ok(())));
+        assert!(check_range(7, 7).is_err());
+        let error = "incompatible protocols: server supports 8 to 8, caller 9 to 10";
+        assert_eq!(check_range(9, 10), Err(error.to_owned()));
     }
 }
