@@ -18,6 +18,9 @@ use crate::drives::discovery::{DiscoveryError, check_outside_minio};
 
 /// Time limit for inspecting a directory, so that a hung drive cannot block startup.
 pub const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// For how many timeouts startup waits for a minority of drives that still make progress. They are
+/// attached later.
+const STRAGGLER_TIMEOUTS: u32 = 15;
 
 /// A configured drive directory and its contents.
 pub(super) struct DriveDir {
@@ -60,35 +63,52 @@ pub(crate) fn run_parallel<T: Send + 'static>(
 }
 
 /// Like [`run_parallel`], but the timeout starts again whenever `progress` changes.
+///
+/// Once most jobs have returned, the others get [`STRAGGLER_TIMEOUTS`] timeouts, or as long as those
+/// took. A failing disk can make progress for days.
 pub(super) fn run_until_stalled<T: Send + 'static>(
     jobs: Vec<impl FnOnce() -> T + Send + 'static>,
     timeout: Duration,
     progress: &AtomicU64,
 ) -> Vec<Option<T>> {
-    let mut deadline = Instant::now() + timeout;
+    let started = Instant::now();
+    let mut deadline = started + timeout;
+    let mut straggler_deadline = None;
     let mut steps = progress.load(Ordering::Relaxed);
-    let mut running = Vec::new();
-    for job in jobs {
-        let (done, result) = mpsc::sync_channel(1);
+    let mut results: Vec<Option<T>> = jobs.iter().map(|_| None).collect();
+    let (result_tx, result_rx) = mpsc::channel();
+    for (index, job) in jobs.into_iter().enumerate() {
+        let result_tx = result_tx.clone();
         // After the deadline the send fails and drops the result, which closes a drive that opened
         // late.
-        thread::spawn(move || done.send(job()));
-        running.push(result);
+        thread::spawn(move || result_tx.send((index, job())).is_ok());
     }
-    let wait = |result: mpsc::Receiver<T>| loop {
+    drop(result_tx);
+    loop {
         let remaining = deadline.saturating_duration_since(Instant::now());
-        match result.recv_timeout(remaining.min(timeout / 20)) {
+        match result_rx.recv_timeout(remaining.min(timeout / 20)) {
+            Ok((index, result)) => {
+                if let Some(slot) = results.get_mut(index) {
+                    *slot = Some(result);
+                }
+                continue;
+            }
+            Err(mpsc::RecvTimeoutError::Disconnected) => return results,
             Err(mpsc::RecvTimeoutError::Timeout) => {}
-            received => return received.ok(),
+        }
+        let now = Instant::now();
+        if 2 * results.iter().flatten().count() > results.len() {
+            let grace = started.elapsed().max(STRAGGLER_TIMEOUTS * timeout);
+            straggler_deadline.get_or_insert(now + grace);
         }
         let current = progress.load(Ordering::Relaxed);
         if current != std::mem::replace(&mut steps, current) {
-            deadline = Instant::now() + timeout;
-        } else if remaining.is_zero() {
-            return None;
+            deadline = now + timeout;
         }
-    };
-    running.into_iter().map(wait).collect()
+        if now >= deadline || straggler_deadline.is_some_and(|limit| now >= limit) {
+            return results;
+        }
+    }
 }
 
 /// Inspects all directories of a node in parallel. Fails if one is inside a drive of MinIO.

@@ -217,3 +217,22 @@ fn slow_job_outlasts_timeout_while_hung_job_is_abandoned() {
         super::inspect::run_until_stalled(vec![job(true), job(false)], timeout, &progress);
     assert_eq!(results, [None, Some(())]);
 }
+
+#[test]
+fn endless_job_is_abandoned_once_most_have_returned() {
+    let timeout = std::time::Duration::from_millis(100);
+    let progress = Arc::new(std::sync::atomic::AtomicU64::new(0));
+    let job = |is_endless: bool| {
+        let progress = Arc::downgrade(&progress);
+        move || {
+            while is_endless && let Some(progress) = progress.upgrade() {
+                progress.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+                drop(progress);
+                std::thread::sleep(timeout / 20);
+            }
+        }
+    };
+    let jobs = vec![job(true), job(false), job(false)];
+    let results = super::inspect::run_until_stalled(jobs, timeout, &progress);
+    assert_eq!(results, [None, Some(()), Some(())]);
+}
