@@ -7,7 +7,7 @@ use maintenance::Extent;
 use types::{BucketId, BucketUsage};
 
 use crate::local_node::{LocalNode, all_drives};
-use crate::rebuild::{estimate_key_count, estimate_leased_keys};
+use crate::rebuild::{estimate_key_count, estimate_leased_keys, estimate_set_keys};
 
 impl LocalNode {
     /// Returns the status of this node's jobs.
@@ -23,6 +23,7 @@ impl LocalNode {
             Extent::Unknown => None,
             Extent::Items(items) => Some(*items),
             Extent::LeasedKeys => Some(estimate_leased_keys(&self.store, drives())),
+            Extent::SetKeys(set) => Some(estimate_set_keys(&drives(), *set)),
             Extent::PoolKeys(pools) => Some(estimate_key_count(
                 drives()
                     .into_iter()

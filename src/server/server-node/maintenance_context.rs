@@ -50,6 +50,10 @@ impl ClusterEnvironment for ClusterConditions {
         self.cluster_state.view().jobs.controls.clone()
     }
 
+    fn cluster_state(&self) -> Option<&ClusterState> {
+        Some(&self.cluster_state)
+    }
+
     fn has_active_clients(&self) -> bool {
         !self.load.is_idle() || self.live_peers().any(|member| !member.status.idle)
     }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use cluster_state::ClusterState;
 use drive::{Drive, Identity, LocalDrive, Status};
 use futures_util::future::{BoxFuture, join_all};
-use maintenance::MaintenanceStats;
+use maintenance::{MaintenanceStats, RebuildProgress};
 use membership::NodeDriveStatus;
 use proto::admin::CheckShardFilesRequest;
 use server_telemetry::metrics::ScanProgress;
-use store::{Store, VerifiedDrive};
+use store::Store;
 use tokio::sync::watch;
 use tokio::time::{interval, sleep};
 use types::Slot;
@@ -24,10 +24,10 @@ use crate::node_admin_client::NodeAdminClient;
 
 /// Interval for checking the drives and logging rebuild progress.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Interval for polling the peers' heal scan results during a rebuild.
-const PEER_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval for retrying the admission or activation of a rebuilding drive.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Activates drives once heal scans find them complete, and logs progress.
+/// Activates drives once their rebuilds are complete, and logs progress.
 ///
 /// Also checks periodically that the drives are present, and repairs their copies of the cluster
 /// state after each scrub. Returns when maintenance stops.
@@ -37,7 +37,7 @@ pub fn run(
     store: Arc<Store>,
     stats: Arc<MaintenanceStats>,
     admin_client: Option<NodeAdminClient>,
-    mut rebuilt: watch::Receiver<Vec<VerifiedDrive>>,
+    mut rebuilt: watch::Receiver<()>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut ticks = interval(CHECK_INTERVAL);
@@ -52,8 +52,7 @@ pub fn run(
                     rebuilt.mark_unchanged();
                     activate_rebuilt(&topology, &cluster_state, &store).await;
                 }
-                // The channel reports only local scans, so peers must be polled.
-                () = sleep(PEER_POLL_INTERVAL), if !rebuilding_drives(&topology).is_empty() => {
+                () = sleep(RETRY_INTERVAL), if !rebuilding_drives(&topology).is_empty() => {
                     activate_rebuilt(&topology, &cluster_state, &store).await;
                 }
                 _ = ticks.tick() => {
@@ -100,7 +99,7 @@ async fn report_lost_files(
     }
 }
 
-/// Activates the drives that the heal scans of all nodes found complete.
+/// Activates the drives whose rebuilds are complete.
 async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, store: &Store) {
     if cluster_state.is_read_only() {
         return;
@@ -109,7 +108,7 @@ async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, sto
     let rebuilt = if rebuilding_drives(topology).is_empty() || cluster_state.is_detached() {
         Vec::new()
     } else {
-        store.healer().verified_drives().await
+        store.healer().verified_drives()
     };
     readmit(topology, cluster_state, store).await;
     let is_rebuilt = |drive: &&Arc<LocalDrive>| {
@@ -121,33 +120,61 @@ async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, sto
     }
 }
 
-/// Returns the progress of this node's heal scan.
+/// Returns the progress of this node's rebuilds, or else of its heal scan.
 pub(crate) fn scan_progress(
     topology: &Topology,
     store: &Store,
     stats: &MaintenanceStats,
     admin_client: Option<&NodeAdminClient>,
 ) -> ScanProgress {
-    let scanned = stats.scan_progress();
     let drives = all_drives(topology, admin_client);
-    // Scans repeat while any drive is rebuilding, even after this node's share is complete.
-    // That does not apply to a drive that was only offline.
-    let is_rebuilding = drives.iter().any(|drive| drive.state == "joining");
-    if store.healer().all_slots_verified() && (is_rebuilding || !stats.is_scanning()) {
+    let rebuilds = stats.rebuilds().into_iter();
+    let rebuilds =
+        rebuilds.map(|(set, rebuild)| estimate_rebuild(rebuild, estimate_set_keys(&drives, set)));
+    if let Some(progress) = rebuilds.reduce(combine_parallel) {
+        return progress;
+    }
+    let scanned = stats.scan_progress();
+    if store.healer().all_slots_verified() && !stats.is_scanning() {
         let total = stats.finished_scan_progress().max(scanned);
         return estimate_progress(Duration::ZERO, total, total);
     }
-    // The previous scan says nothing about a rebuild whose scan has not started.
-    let scanned = if is_rebuilding && !stats.is_scanning() {
-        0
-    } else {
-        scanned
-    };
     estimate_progress(
         stats.scan_elapsed(),
         scanned,
         estimate_leased_keys(store, drives),
     )
+}
+
+/// Estimates the remaining time of a rebuild from the keys that this process has done.
+fn estimate_rebuild(rebuild: RebuildProgress, expected: u64) -> ScanProgress {
+    let RebuildProgress {
+        done,
+        resumed_at,
+        elapsed,
+    } = rebuild;
+    let remaining = |keys: u64| keys.saturating_sub(resumed_at);
+    ScanProgress {
+        scanned: done,
+        expected: expected.max(done),
+        ..estimate_progress(elapsed, remaining(done), remaining(expected))
+    }
+}
+
+fn combine_parallel(one: ScanProgress, other: ScanProgress) -> ScanProgress {
+    let remaining = one.remaining_secs.zip(other.remaining_secs);
+    ScanProgress {
+        scanned: one.scanned + other.scanned,
+        expected: one.expected + other.expected,
+        remaining_secs: remaining.map(|(one, other)| one.max(other)),
+    }
+}
+
+/// Estimates the number of keys in the set with this ID.
+pub(crate) fn estimate_set_keys(drives: &[NodeDriveStatus], set: usize) -> u64 {
+    let is_member =
+        |drive: &&NodeDriveStatus| usize::from(drive.pool) << 16 | usize::from(drive.set) == set;
+    estimate_key_count(drives.iter().filter(is_member).cloned())
 }
 
 /// Estimates the number of keys in the slots that this node holds.
@@ -208,10 +235,10 @@ fn log_progress(
         .map(|drive| drive.endpoint())
         .collect();
     let is_long = stats.is_scanning() && stats.scan_elapsed() >= CHECK_INTERVAL;
-    if drives.is_empty() && !is_long || stats.scan_progress() == 0 {
+    let progress = scan_progress(topology, store, stats, admin_client);
+    if drives.is_empty() && !is_long || progress.scanned == 0 {
         return;
     }
-    let progress = scan_progress(topology, store, stats, admin_client);
     let message = if drives.is_empty() {
         "heal scan progress on this node"
     } else {
@@ -242,6 +269,27 @@ mod tests {
         assert_eq!(remaining(100, 400), Some(30));
         assert_eq!(remaining(400, 300), Some(0), "more keys than estimated");
         assert_eq!(remaining(0, 300), None);
+    }
+
+    #[test]
+    fn resumed_rebuild_is_estimated_from_its_own_rate_and_the_slowest_set() {
+        let rebuild = |done, resumed_at| {
+            let elapsed = Duration::from_secs(10);
+            estimate_rebuild(
+                RebuildProgress {
+                    done,
+                    resumed_at,
+                    elapsed,
+                },
+                1000,
+            )
+        };
+        assert_eq!(rebuild(600, 500).remaining_secs, Some(40));
+        let both = combine_parallel(rebuild(600, 500), rebuild(500, 0));
+        assert_eq!(
+            (both.scanned, both.expected, both.remaining_secs),
+            (1100, 2000, Some(40))
+        );
     }
 
     #[test]

@@ -741,7 +741,7 @@ impl BackgroundTasks {
             Arc::clone(store),
             Arc::clone(maintenance.stats()),
             admin_client.clone(),
-            maintenance.up_to_date_drives(),
+            maintenance.watch_rebuilds(),
         ));
         if let Some(follower) = follower {
             let applied = watch::Sender::new(0);

@@ -27,6 +27,11 @@ pub trait ClusterEnvironment: Send + Sync {
     fn job_controls(&self) -> JobControls {
         JobControls::default()
     }
+
+    /// Returns the cluster state, which stores the checkpoints that nodes share.
+    fn cluster_state(&self) -> Option<&ClusterState> {
+        None
+    }
 }
 
 /// Assumes that the clock is correct and that clients are always active.

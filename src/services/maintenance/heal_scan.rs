@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use admin_types::jobs::JobKind;
 use futures_util::future::join;
-use store::{HealScan, ScanStats, Store, VerifiedDrive};
+use store::{HealScan, ScanStats, Store};
 use support::Backoff;
-use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use types::Slot;
 
@@ -22,12 +21,17 @@ const LEASE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Initial backoff after a scan that left something unhealed.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(2);
 
+/// The error of a job that left a key unhealed.
+pub(crate) const UNHEALED_KEY: &str =
+    "a key could not be healed on all drives; see `admin info` and `admin damage list`";
+
 /// Decides when the next heal scan runs.
 #[derive(Debug)]
 struct ScanSchedule {
     due: bool,
     not_before: Instant,
     backoff: Backoff,
+    /// The number of drives that are offline or rebuilding.
     offline_drives: usize,
     /// Whether the last scan found everything healthy.
     healed: bool,
@@ -79,24 +83,18 @@ impl ScanSchedule {
     }
 }
 
-/// Runs heal scans when they are due, and publishes the up-to-date drives after each.
-pub(crate) async fn run(
-    runner: Arc<JobRunner>,
-    store: Arc<Store>,
-    stats: Arc<MaintenanceStats>,
-    up_to_date_tx: watch::Sender<Vec<VerifiedDrive>>,
-) {
+/// Runs heal scans when they are due.
+pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>, stats: Arc<MaintenanceStats>) {
     let config = runner.config.current();
     let persisted = store.healer().load_unhealed().await;
     let job = HealScanJob {
         store: &store,
         stats: &stats,
         poll_interval: config.poll_interval,
-        up_to_date_tx,
         checkpoint: LocalCheckpoint::load(&store, "jobs/heal").await,
         schedule: ScanSchedule::new(
             Instant::now(),
-            store.offline_drive_count(),
+            store.non_voting_drive_count(),
             config.max_retry_delay,
         ),
         damage_changes: 0,
@@ -126,7 +124,6 @@ struct HealScanJob<'a> {
     store: &'a Store,
     stats: &'a MaintenanceStats,
     poll_interval: Duration,
-    up_to_date_tx: watch::Sender<Vec<VerifiedDrive>>,
     checkpoint: LocalCheckpoint<IndexPosition>,
     schedule: ScanSchedule,
     /// The last value of the store's counter.
@@ -137,7 +134,7 @@ struct HealScanJob<'a> {
 struct HealPass {
     scan: HealScan,
     started: Instant,
-    /// A resumed scan repairs the remaining keys first. Only the scan after it can verify a drive.
+    /// A resumed scan repairs the remaining keys first. Only the scan after it can verify a slot.
     is_resumed: bool,
 }
 
@@ -155,7 +152,7 @@ impl HealScanJob<'_> {
         }
         let lost_hints = self.store.healer().take_scan_due();
         self.schedule
-            .should_scan(now, self.store.offline_drive_count(), lost_hints)
+            .should_scan(now, self.store.non_voting_drive_count(), lost_hints)
     }
 
     fn publish_heal_complete(&self) {
@@ -173,8 +170,6 @@ impl HealScanJob<'_> {
         let found = scan.stats();
         self.stats.record_scan_end(&found, scan.is_partial());
         healer.queue_remote_unhealed();
-        self.up_to_date_tx
-            .send_replace(scan.verified_drives().to_vec());
         self.schedule
             .on_scan_finished(Instant::now(), &found, healer.all_slots_verified());
         self.publish_heal_complete();
@@ -254,16 +249,13 @@ impl Job for HealScanJob<'_> {
     }
 }
 
-/// Advances a heal scan or scrub, and reports its progress. Returns `false` at its end.
-pub(crate) async fn step_scan(scan: &mut HealScan, progress: &Progress) -> bool {
+/// Advances a heal scan, and reports its progress. Returns `false` at its end.
+async fn step_scan(scan: &mut HealScan, progress: &Progress) -> bool {
     let visited = scan.keys_visited();
     let unhealed = scan.stats().unhealed;
     let has_more = scan.step().await;
     progress.advance(scan.keys_visited() - visited);
-    progress.record_errors(
-        scan.stats().unhealed - unhealed,
-        "a key could not be healed on all drives; see `admin info` and `admin damage list`",
-    );
+    progress.record_errors(scan.stats().unhealed - unhealed, UNHEALED_KEY);
     if scan.is_partial() {
         progress.set(progress.done(), Extent::Unknown);
     }
@@ -299,6 +291,7 @@ mod tests {
         lost: 0,
         undecidable: 0,
         unhealed: 0,
+        failed: 0,
         complete: true,
     };
     const MAX_DELAY: Duration = Duration::from_secs(60);

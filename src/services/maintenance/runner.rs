@@ -4,7 +4,8 @@
 //! and retries the steps, schedules checkpoints, and reports progress.
 //!
 //! Jobs of one kind take turns. Different kinds share the budget but no lock, so a step that waits
-//! for a key server cannot hold up a rebuild.
+//! for a key server cannot hold up a rebuild. Jobs that each use the drives of one erasure set
+//! run in parallel.
 
 mod budget;
 pub(crate) mod checkpoint;
@@ -78,15 +79,22 @@ pub struct JobRunner {
 /// The jobs of one kind.
 #[derive(Default)]
 struct JobGroup {
-    /// Held during a step. Waiters are served in order.
-    turn: tokio::sync::Mutex<()>,
-    /// When the last step ended, and how long it took.
-    last_step: Mutex<Option<(Instant, Duration)>>,
+    /// The lane of the jobs that take turns.
+    lane: Lane,
     /// Each job holds a clone during its step and the delay after it.
     working: Arc<()>,
     counters: Arc<Mutex<JobCounters>>,
     jobs: Mutex<Vec<Arc<Progress>>>,
     last_ended: Mutex<Arc<Progress>>,
+}
+
+/// Runs one step at a time, at the speed of its kind.
+#[derive(Default)]
+struct Lane {
+    /// Held during a step. Waiters are served in order.
+    turn: tokio::sync::Mutex<()>,
+    /// When the last step ended, and how long it took.
+    last_step: Mutex<Option<(Instant, Duration)>>,
 }
 
 /// Removes a job from its group when it ends or is cancelled.
@@ -103,7 +111,7 @@ impl Drop for Registration<'_> {
         jobs.retain(|job| !Arc::ptr_eq(job, self.progress));
         if jobs.is_empty() {
             // A later job must not wait for the step of one that was stopped.
-            *self.group.last_step.lock() = None;
+            *self.group.lane.last_step.lock() = None;
         }
     }
 }
@@ -126,14 +134,26 @@ impl JobRunner {
     }
 
     /// Runs `job` until it exits. `target` distinguishes it from other jobs of its kind.
-    pub async fn run(&self, kind: JobKind, target: &str, mut job: impl Job) {
+    pub async fn run(&self, kind: JobKind, target: &str, job: impl Job) {
+        self.run_in_lane(kind, &self.group(kind).lane, target, job)
+            .await;
+    }
+
+    /// Like [`Self::run`], for a job that uses only the drives of one of [`store::Store::set_ids`].
+    /// It does not take turns with other jobs, so its speed applies to each drive.
+    pub(crate) async fn run_for_set(&self, kind: JobKind, set: usize, job: impl Job) {
+        let target = format!("pool {}, set {}", set >> 16, set & 0xffff);
+        self.run_in_lane(kind, &Lane::default(), &target, job).await;
+    }
+
+    async fn run_in_lane(&self, kind: JobKind, lane: &Lane, target: &str, mut job: impl Job) {
         let group = self.group(kind);
         let progress = &Arc::new(Progress::new(target, &group.counters));
         group.jobs.lock().push(Arc::clone(progress));
         let _registration = Registration { group, progress };
         let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         loop {
-            match self.take_turn(kind, &mut job, progress).await {
+            match self.take_turn(kind, lane, &mut job, progress).await {
                 Ok(Step::Exit) => return,
                 Ok(Step::Continue | Step::PassFinished) => backoff.reset(),
                 Err(error) => {
@@ -150,6 +170,7 @@ impl JobRunner {
     async fn take_turn(
         &self,
         kind: JobKind,
+        lane: &Lane,
         job: &mut impl Job,
         progress: &Progress,
     ) -> Result<Step, JobError> {
@@ -157,9 +178,9 @@ impl JobRunner {
         progress.start_pass();
         let group = self.group(kind);
         let working = Arc::clone(&group.working);
-        let turn = group.turn.lock().await;
+        let turn = lane.turn.lock().await;
         // The last step may have been that of another job.
-        self.throttle(kind).await;
+        self.throttle(kind, lane).await;
         if self.is_paused(kind) {
             drop((turn, working));
             save_checkpoint(job, progress).await;
@@ -173,7 +194,7 @@ impl JobRunner {
 
         let started = Instant::now();
         let result = job.step(progress).await;
-        *group.last_step.lock() = Some((Instant::now(), started.elapsed()));
+        *lane.last_step.lock() = Some((Instant::now(), started.elapsed()));
         progress.record_step(started.elapsed(), result.is_ok());
         drop(turn);
 
@@ -185,15 +206,15 @@ impl JobRunner {
             progress.finish_pass();
         } else {
             // Before `wait_for_work`, so that the conditions that it checks are recent.
-            self.throttle(kind).await;
+            self.throttle(kind, lane).await;
         }
         tokio::task::yield_now().await;
         result
     }
 
-    /// Sleeps until the last step of `kind` is within its share of the time, or `kind` is paused.
-    async fn throttle(&self, kind: JobKind) {
-        let Some((ended, duration)) = *self.group(kind).last_step.lock() else {
+    /// Sleeps until the last step in `lane` is within its share of the time, or `kind` is paused.
+    async fn throttle(&self, kind: JobKind, lane: &Lane) {
+        let Some((ended, duration)) = *lane.last_step.lock() else {
             return;
         };
         while !self.is_paused(kind) {

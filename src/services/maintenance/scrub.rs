@@ -1,120 +1,180 @@
 //! The scrub, which periodically reads and verifies every shard at a low duty cycle.
 //!
-//! A node's pass covers the slots that it held at the end of its last pass or at the start of this
-//! one, even if their leases move. The nodes' passes start at different times and are at different
-//! keys, so a slot that followed its lease could be skipped by both nodes.
+//! Each erasure set is scrubbed by the leaseholder of one slot. The position is in the cluster
+//! state, so another node continues when that lease moves.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
+use futures_util::future::{BoxFuture, select};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use store::{HealScan, Store};
+use store::{Scrub, Store};
 use tokio::time::{Instant, sleep};
-use types::Slot;
 
 use crate::config::MaintenanceConfig;
-use crate::heal_scan::{step_scan, wait_for_leases};
-use crate::runner::checkpoint::{IndexPosition, LocalCheckpoint};
+use crate::heal_scan::UNHEALED_KEY;
+use crate::runner::checkpoint::{IndexPosition, SetCheckpoint};
 use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step, save_checkpoint};
 use crate::stats::MaintenanceStats;
 
 /// Minimum time between two scrubs.
 const SCRUB_INTERVAL_MIN: Duration = Duration::from_secs(1);
-/// How long to wait for leases, or for an offline drive whose shards would otherwise be skipped.
-/// Longer than a node restart.
+/// How long to wait for an offline drive, whose shards would otherwise be skipped. Longer than a
+/// node restart.
 const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(3600);
 
-#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct ScrubCheckpoint {
-    /// The end of the last scrub, in Unix seconds.
+    /// The number of finished scrubs.
+    finished: u64,
+    /// The end of the last scrub, or else when the set was first seen, in Unix seconds.
     finished_secs: Option<u64>,
     unfinished: IndexPosition,
-    /// The slots of the unfinished scrub, or else those held at the end of the last one.
-    slots: BTreeSet<u16>,
 }
 
-/// Runs scrubs forever.
-pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>, stats: Arc<MaintenanceStats>) {
-    let checkpoint = LocalCheckpoint::<ScrubCheckpoint>::load(&store, "jobs/scrub").await;
-    // A new deployment waits one full interval before its first scrub.
-    let now = runner.environment.now().as_secs();
-    let job = ScrubJob {
-        runner: &runner,
-        store: &store,
-        stats: &stats,
-        finished_secs: checkpoint.get().finished_secs.unwrap_or(now),
-        slots: checkpoint.get().slots.clone(),
-        checkpoint,
-        scan: None,
-        known_offline: 0,
-    };
-    runner.run(JobKind::Scrub, "", job).await;
+/// Runs this node's scrubs.
+pub(crate) struct Scrubber {
+    runner: Arc<JobRunner>,
+    store: Arc<Store>,
+    stats: Arc<MaintenanceStats>,
+    /// The last checkpoint that this process produced for each set, whether or not it was stored.
+    latest: Mutex<BTreeMap<usize, ScrubCheckpoint>>,
+}
+
+impl Scrubber {
+    pub(crate) fn new(
+        runner: Arc<JobRunner>,
+        store: Arc<Store>,
+        stats: Arc<MaintenanceStats>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            runner,
+            store,
+            stats,
+            latest: Mutex::default(),
+        })
+    }
+
+    /// Scrubs `set` whenever it is assigned to this node. Never returns.
+    pub(crate) async fn run_set(self: Arc<Self>, set: usize) {
+        loop {
+            self.wait_for_assignment(set, true).await;
+            let job = ScrubJob {
+                scrubber: &self,
+                set,
+                state: self.load(set),
+                scrub: None,
+                known_offline: 0,
+            };
+            let run = Box::pin(self.runner.run_for_set(JobKind::Scrub, set, job));
+            select(run, self.wait_for_assignment(set, false)).await;
+        }
+    }
+
+    fn wait_for_assignment(&self, set: usize, is_assigned: bool) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            while self.store.expirer().assigned_sets().contains(&set) != is_assigned {
+                sleep(self.runner.config.current().poll_interval).await;
+            }
+        })
+    }
+
+    /// Counts a scrub each time that all sets in use have finished one, on any node. Never returns.
+    pub(crate) async fn count_scrubs(self: Arc<Self>) {
+        let mut counted: BTreeMap<usize, u64> = BTreeMap::new();
+        loop {
+            let sets = self.store.used_set_ids().into_iter();
+            let finished: BTreeMap<_, _> = sets.map(|set| (set, self.load(set).finished)).collect();
+            let has_advanced = |(set, count): (&usize, &u64)| counted.get(set) != Some(count);
+            if !counted.keys().eq(finished.keys()) {
+                counted = finished;
+            } else if finished.iter().all(has_advanced) && !finished.is_empty() {
+                self.stats.record_scrub_end();
+                counted = finished;
+            }
+            sleep(self.runner.config.current().poll_interval).await;
+        }
+    }
+
+    fn shared_checkpoint(&self, set: usize) -> Option<SetCheckpoint<'_>> {
+        let cluster_state = self.runner.environment.cluster_state()?;
+        Some(SetCheckpoint::new(cluster_state, JobKind::Scrub, set))
+    }
+
+    /// Returns the stored checkpoint, unless this process has come further.
+    fn load(&self, set: usize) -> ScrubCheckpoint {
+        let local = self.latest.lock().get(&set).cloned();
+        let shared = self.shared_checkpoint(set).map(|shared| shared.load());
+        let progress = |state: &ScrubCheckpoint| (state.finished, state.unfinished.done);
+        local
+            .into_iter()
+            .chain(shared)
+            .max_by_key(progress)
+            .unwrap_or_default()
+    }
 }
 
 struct ScrubJob<'a> {
-    runner: &'a JobRunner,
-    store: &'a Store,
-    stats: &'a MaintenanceStats,
-    checkpoint: LocalCheckpoint<ScrubCheckpoint>,
-    finished_secs: u64,
-    slots: BTreeSet<u16>,
-    scan: Option<HealScan>,
+    scrubber: &'a Scrubber,
+    set: usize,
+    state: ScrubCheckpoint,
+    scrub: Option<Scrub>,
     /// The number of offline drives that the scrub no longer waits for.
     known_offline: usize,
 }
 
 impl Job for ScrubJob<'_> {
     async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
-        let mut config_rx = self.runner.config.clone();
-        let poll_interval = config_rx.current().poll_interval;
-        if self.scan.is_none() {
-            let IndexPosition { position, done } = self.checkpoint.get().unfinished.clone();
+        let Scrubber { runner, store, .. } = self.scrubber;
+        let mut config_rx = runner.config.clone();
+        if self.scrub.is_none() {
+            let IndexPosition { position, done } = self.state.unfinished.clone();
             if position.is_none() {
-                // Restarts must not postpone the first scrub.
+                // A new set waits one full interval, which restarts must not extend.
+                let now = runner.environment.now().as_secs();
+                let finished_secs = *self.state.finished_secs.get_or_insert(now);
                 save_checkpoint(self, progress).await;
-                let now = self.runner.environment.now().as_secs();
-                let finished_secs = self.finished_secs;
                 let delay = |config: &MaintenanceConfig| {
                     time_until_next_scrub(finished_secs, now, config.scrub_interval)
                         .max(SCRUB_INTERVAL_MIN)
                 };
                 config_rx.sleep_for(delay).await;
             }
-            progress.set(done, Extent::LeasedKeys);
-            wait_for_leases(self.store, AVAILABILITY_TIMEOUT, poll_interval, progress).await;
-            if position.is_none() {
-                self.slots.extend(held_slots(self.store));
-            }
-            let slots = self.slots.iter().copied().map(Slot::new).collect();
-            self.scan = Some(self.store.healer().scrub(slots, position.as_deref()));
+            progress.set(done, Extent::SetKeys(self.set));
+            self.scrub = store.healer().scrub(self.set, position.as_deref());
             self.known_offline = 0;
         }
         // Bounded, because verifying the remaining shards matters most while a drive is dead.
-        let deadline =
-            Instant::now() + AVAILABILITY_TIMEOUT.min(config_rx.current().scrub_interval);
-        while self.store.offline_drive_count() > self.known_offline && Instant::now() < deadline {
+        let config = config_rx.current();
+        let deadline = Instant::now() + AVAILABILITY_TIMEOUT.min(config.scrub_interval);
+        let offline = || store.healer().offline_drives_in(self.set);
+        while offline() > self.known_offline && Instant::now() < deadline {
             progress.set_waiting("an offline drive");
-            sleep(poll_interval).await;
+            sleep(config.poll_interval).await;
         }
-        self.known_offline = self.store.offline_drive_count();
+        self.known_offline = offline();
         Ok(())
     }
 
     async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
-        let Some(scan) = &mut self.scan else {
+        let Some(scrub) = &mut self.scrub else {
             return Ok(Step::PassFinished);
         };
-        let before = scan.stats();
-        let has_more = step_scan(scan, progress).await;
-        let found = scan.stats();
-        self.stats.record_scrub_step(&before, &found);
+        let before = scrub.stats();
+        let has_more = scrub.step().await;
+        let found = scrub.stats();
+        self.scrubber.stats.record_scrub_step(&before, &found);
+        progress.advance(found.keys - before.keys);
+        progress.record_errors(found.unhealed - before.unhealed, UNHEALED_KEY);
         if has_more {
             return Ok(Step::Continue);
         }
-        self.stats.record_scrub_end(&found);
         tracing::info!(
+            pool = self.set >> 16,
+            set = self.set & 0xffff,
             record_keys = found.keys,
             repaired = found.repaired,
             lost_versions = found.lost,
@@ -123,26 +183,22 @@ impl Job for ScrubJob<'_> {
             complete = found.complete,
             "scrub finished"
         );
-        self.scan = None;
-        self.slots = held_slots(self.store);
-        self.finished_secs = self.runner.environment.now().as_secs();
+        self.scrub = None;
+        self.state.finished += 1;
+        self.state.finished_secs = Some(self.scrubber.runner.environment.now().as_secs());
         Ok(Step::PassFinished)
     }
 
     async fn checkpoint(&mut self, progress: &Progress) -> Result<(), JobError> {
-        let value = ScrubCheckpoint {
-            finished_secs: Some(self.finished_secs),
-            unfinished: IndexPosition::new(self.scan.as_ref().map(HealScan::position), progress),
-            slots: self.slots.clone(),
-        };
-        self.checkpoint.save(self.store, value).await
+        let position = self.scrub.as_ref().map(Scrub::position);
+        self.state.unfinished = IndexPosition::new(position, progress);
+        let scrubber = self.scrubber;
+        scrubber.latest.lock().insert(self.set, self.state.clone());
+        match scrubber.shared_checkpoint(self.set) {
+            Some(shared) => shared.save(&self.state).await,
+            None => Ok(()),
+        }
     }
-}
-
-fn held_slots(store: &Store) -> BTreeSet<u16> {
-    (0..Slot::COUNT)
-        .filter(|slot| store.holds_lease(Slot::new(*slot)))
-        .collect()
 }
 
 /// Returns the delay until the next scrub. It never exceeds `interval`, even if the clock was set

@@ -1,9 +1,22 @@
 //! Maintenance counters for metrics and status reports.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use store::ScanStats;
+
+/// How far the current round of a rebuild has come.
+#[derive(Debug, Clone, Copy)]
+pub struct RebuildProgress {
+    /// The record keys that are done.
+    pub done: u64,
+    /// Those of them that an earlier process did.
+    pub resumed_at: u64,
+    /// The time that the others took.
+    pub elapsed: Duration,
+}
 
 /// Maintenance counters since the process started.
 #[derive(Debug, Default)]
@@ -26,6 +39,7 @@ pub struct MaintenanceStats {
     unhealed: AtomicU64,
     heal_complete: AtomicBool,
     is_scan_awaited: AtomicBool,
+    rebuilds: Mutex<BTreeMap<usize, RebuildProgress>>,
 }
 
 impl MaintenanceStats {
@@ -54,7 +68,7 @@ impl MaintenanceStats {
         self.heal_scans.load(Ordering::Relaxed)
     }
 
-    /// Returns the total number of record keys checked by heal scans.
+    /// Returns the total number of record keys checked by heal scans and rebuilds.
     pub fn scanned_keys(&self) -> u64 {
         self.scanned_keys.load(Ordering::Relaxed)
     }
@@ -86,7 +100,12 @@ impl MaintenanceStats {
         self.last_scan_keys.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of finished scrubs.
+    /// Returns the progress of this node's rebuilds, by set ID.
+    pub fn rebuilds(&self) -> BTreeMap<usize, RebuildProgress> {
+        self.rebuilds.lock().clone()
+    }
+
+    /// Returns how often all erasure sets have been scrubbed, by any nodes.
     pub fn scrubs(&self) -> u64 {
         self.scrubs.load(Ordering::Relaxed)
     }
@@ -96,7 +115,7 @@ impl MaintenanceStats {
         self.scrubbed_keys.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of versions with too few valid shards in the last finished scan or scrub.
+    /// Returns the number of versions with too few valid shards in the last finished heal scan.
     /// Their remaining shards are never discarded.
     pub fn lost(&self) -> u64 {
         self.lost.load(Ordering::Relaxed)
@@ -108,7 +127,7 @@ impl MaintenanceStats {
         self.undecidable.load(Ordering::Relaxed)
     }
 
-    /// Returns the number of record keys that the last finished scan or scrub could not heal,
+    /// Returns the number of record keys that the last finished heal scan could not heal,
     /// including lost ones.
     pub fn unhealed_keys(&self) -> u64 {
         self.unhealed.load(Ordering::Relaxed)
@@ -185,27 +204,21 @@ impl MaintenanceStats {
         }
         self.is_scanning.store(false, Ordering::Relaxed);
         self.heal_scans.fetch_add(1, Ordering::Relaxed);
-        self.set_damage_gauges(scan_stats);
-    }
-
-    pub(crate) fn record_scrub_end(&self, scan_stats: &ScanStats) {
-        self.scrubs.fetch_add(1, Ordering::Relaxed);
-        if scan_stats.complete {
-            self.set_damage_gauges(scan_stats);
-        } else {
-            // The damage may be in the keys before a restart, which these figures omit.
-            self.undecidable
-                .fetch_max(scan_stats.undecidable, Ordering::Relaxed);
-            self.lost.fetch_max(scan_stats.lost, Ordering::Relaxed);
-            self.unhealed
-                .fetch_max(scan_stats.unhealed, Ordering::Relaxed);
-        }
-    }
-
-    fn set_damage_gauges(&self, scan_stats: &ScanStats) {
         self.undecidable
             .store(scan_stats.undecidable, Ordering::Relaxed);
         self.lost.store(scan_stats.lost, Ordering::Relaxed);
         self.unhealed.store(scan_stats.unhealed, Ordering::Relaxed);
+    }
+
+    pub(crate) fn record_scrub_end(&self) {
+        self.scrubs.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_rebuild_progress(&self, set: usize, progress: Option<RebuildProgress>) {
+        let mut rebuilds = self.rebuilds.lock();
+        match progress {
+            Some(progress) => rebuilds.insert(set, progress),
+            None => rebuilds.remove(&set),
+        };
     }
 }

@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use admin_types::jobs::JobKind;
 use futures_util::future::BoxFuture;
-use store::{ScanStats, Store, VerifiedDrive};
+use store::{ScanStats, Store};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::config::MaintenanceConfigWatch;
 use crate::environment::{ClusterEnvironment, DefaultEnvironment};
 use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
+use crate::scrub::Scrubber;
 use crate::stats::MaintenanceStats;
-use crate::{expiry, heal_scan, scrub};
+use crate::{expiry, heal_scan, rebuild};
 
 /// A handle to the background maintenance tasks of a store.
 ///
@@ -21,12 +22,12 @@ use crate::{expiry, heal_scan, scrub};
 pub struct Maintenance {
     runner: Arc<JobRunner>,
     stats: Arc<MaintenanceStats>,
-    up_to_date_drives: watch::Receiver<Vec<VerifiedDrive>>,
+    rebuilt_rx: watch::Receiver<()>,
     tasks: JoinSet<()>,
 }
 
 impl Maintenance {
-    /// Starts hint healing, an immediate heal scan, the periodic scrub and upload expiry.
+    /// Starts hint healing, an immediate heal scan, rebuilds, the periodic scrub and upload expiry.
     ///
     /// Must be called within a Tokio runtime, once the store has its leases.
     pub fn start(store: Arc<Store>, config_rx: impl Into<MaintenanceConfigWatch>) -> Self {
@@ -40,7 +41,7 @@ impl Maintenance {
         environment: Arc<dyn ClusterEnvironment>,
     ) -> Self {
         let stats = Arc::new(MaintenanceStats::default());
-        let (up_to_date_tx, up_to_date_drives) = watch::channel(Vec::new());
+        let (rebuilt_tx, rebuilt_rx) = watch::channel(());
         let mut tasks = JoinSet::new();
         let runner = JobRunner::new(config_rx, environment);
         tasks.spawn(heal_hints(
@@ -52,14 +53,24 @@ impl Maintenance {
             Arc::clone(&runner),
             Arc::clone(&store),
             Arc::clone(&stats),
-            up_to_date_tx,
         ));
         tasks.spawn(expiry::run(Arc::clone(&runner), Arc::clone(&store)));
-        tasks.spawn(scrub::run(Arc::clone(&runner), store, Arc::clone(&stats)));
+        let scrubber = Scrubber::new(Arc::clone(&runner), Arc::clone(&store), Arc::clone(&stats));
+        for set in store.set_ids() {
+            tasks.spawn(Arc::clone(&scrubber).run_set(set));
+            tasks.spawn(rebuild::run(
+                Arc::clone(&runner),
+                Arc::clone(&store),
+                Arc::clone(&stats),
+                set,
+                rebuilt_tx.clone(),
+            ));
+        }
+        tasks.spawn(scrubber.count_scrubs());
         Self {
             runner,
             stats,
-            up_to_date_drives,
+            rebuilt_rx,
             tasks,
         }
     }
@@ -74,12 +85,10 @@ impl Maintenance {
         &self.stats
     }
 
-    /// Subscribes to the drives on which the last heal scan found everything that a read quorum
-    /// has.
-    ///
-    /// The value is updated after each scan, and the channel closes when maintenance stops.
-    pub fn up_to_date_drives(&self) -> watch::Receiver<Vec<VerifiedDrive>> {
-        self.up_to_date_drives.clone()
+    /// Subscribes to changes of [`store::Healer::verified_drives`]. The channel closes when
+    /// maintenance stops.
+    pub fn watch_rebuilds(&self) -> watch::Receiver<()> {
+        self.rebuilt_rx.clone()
     }
 
     /// Cancels the tasks and waits for them to exit.
@@ -237,9 +246,7 @@ mod tests {
     }
 
     async fn is_healthy(store: &Store) -> bool {
-        let mut scan = store.healer().scan(HealDepth::Shards, None);
-        while scan.step().await {}
-        scan.stats().is_healed()
+        store.healer().scrub_all().await.is_healed()
     }
 
     fn test_config() -> MaintenanceConfig {
@@ -420,7 +427,7 @@ mod tests {
 
     /// A rebuild that becomes necessary at run time must not wait for a restart.
     #[tokio::test(start_paused = true)]
-    async fn rebuilding_drive_triggers_heal_scan() {
+    async fn drive_that_starts_rebuilding_is_rebuilt() {
         let drives = memory_drives();
         let store = store(&drives, 1);
         put(&store, "k", 900).await;
@@ -437,12 +444,12 @@ mod tests {
         drives[1].inject_fault(Fault::Rebuilding);
         sleep_secs(10).await;
         assert!(maintenance.stats().heal_scans() > before);
-        let pos = VerifiedDrive {
+        let pos = store::VerifiedDrive {
             set: 0,
             drive_index: 1,
             membership_epoch: Epoch::default(),
         };
-        assert!(maintenance.up_to_date_drives().borrow().contains(&pos));
+        assert_eq!(store.healer().verified_drives(), [pos]);
         assert!(is_healthy(&store).await);
     }
 

@@ -325,6 +325,9 @@ pub struct ScanRecord {
     /// Whether the drive is known to lack part of the record, because its log entry is lost or it
     /// was committed with [`NO_SHARD`]. Set only for `VersionSelector::All`.
     pub incomplete: bool,
+    /// A number that grows with the record's location in the log. Reading records in this order
+    /// avoids seeks.
+    pub disk_position: u64,
 }
 
 /// One page of a scan.

@@ -271,6 +271,7 @@ impl From<&ScanRecord> for proto::ScanRecord {
             header: Some((&record.header).into()),
             committed: record.committed,
             incomplete: record.incomplete,
+            disk_position: record.disk_position,
         }
     }
 }
@@ -284,6 +285,7 @@ pub fn decode_scan_record(record: &proto::ScanRecord, names_len: usize) -> Optio
         header: decode_header(record.header.as_ref()?)?,
         committed: record.committed,
         incomplete: record.incomplete,
+        disk_position: record.disk_position,
     })
 }
 

@@ -197,6 +197,8 @@ struct PendingCommit {
     entries: CommitEntries,
     responses: PendingResponses<CommitAck>,
     failed: Vec<usize>,
+    /// Whether the record is multipart, and a drive was rebuilding when the commit started.
+    started_in_rebuild: bool,
     /// The drives that failed the previous attempt; `None` during the first.
     failed_before: Option<DriveMask>,
     /// The sequence numbers of earlier records that this commit has replaced.
@@ -270,6 +272,8 @@ impl PendingCommit {
         payload: CommitPayload,
         entries: CommitEntries,
     ) -> Self {
+        let is_multipart = payload.record.header.location == DataLocation::Parts;
+        let started_in_rebuild = is_multipart && set.has_rebuilding_drive();
         let mut pending = Self {
             tally: CommitTally::new(&payload.record.header, set.len()),
             set: Arc::clone(set),
@@ -278,6 +282,7 @@ impl PendingCommit {
             entries,
             responses: PendingResponses::new(),
             failed: Vec::new(),
+            started_in_rebuild,
             failed_before: None,
             replaced: Vec::new(),
             fenced: false,
@@ -660,7 +665,12 @@ impl PendingCommit {
     fn close(&self) {
         let slot = self.lease.fence.slot;
         let seq = self.payload.record.header.seq;
-        if self.failed.is_empty() {
+        // A rebuilding drive accepts a multipart record without the parts that its predecessor
+        // stored, and the rebuild skips a record that all drives have.
+        let may_lack_parts = self.started_in_rebuild
+            || self.payload.record.header.location == DataLocation::Parts
+                && self.set.has_rebuilding_drive();
+        if self.failed.is_empty() && !may_lack_parts {
             // The mark has no effect once the lease has ended.
             debug_assert!(
                 self.tally.is_complete() || self.set.leaseholder.last_seq(self.lease).is_err(),

@@ -1,14 +1,15 @@
-//! Services for tests that run a store without a cluster state.
+//! Services and background work for tests that run a store without a cluster state.
 
 use std::sync::Arc;
 
 use drive::{FormatLevel, UploadPool};
+use futures_util::future::BoxFuture;
 use lifecycle::{DayLength, Rules};
 use types::{BucketId, Epoch, ObjectLockConfig, Timestamp};
 
 use crate::{
-    BucketStateSource, ClusterClock, LifecycleChange, LifecycleSource, NoPeers, StoreServices,
-    Versioning,
+    BucketStateSource, ClusterClock, Healer, LifecycleChange, LifecycleSource, NoPeers,
+    RebuildStep, ScanStats, StoreServices, VerifiedDrive, Versioning,
 };
 
 impl StoreServices {
@@ -26,6 +27,53 @@ impl StoreServices {
             queue_rules: Vec::new(),
             heal_observer: Box::new(|_| {}),
         }
+    }
+}
+
+impl<'a> Healer<'a> {
+    /// Scrubs all sets, and returns the sum of their statistics.
+    pub fn scrub_all(self) -> BoxFuture<'a, ScanStats> {
+        Box::pin(async move {
+            let mut total = ScanStats {
+                complete: true,
+                ..ScanStats::default()
+            };
+            let used = self.store.pools.sets_in_use(&self.store.sets);
+            for mut scrub in used
+                .iter()
+                .filter_map(|set| self.scrub(set.global_id, None))
+            {
+                while scrub.step().await {}
+                let stats = scrub.stats();
+                total.keys += stats.keys;
+                total.examined += stats.examined;
+                total.repaired += stats.repaired;
+                total.collected_tombstones += stats.collected_tombstones;
+                total.discarded_records += stats.discarded_records;
+                total.lost += stats.lost;
+                total.undecidable += stats.undecidable;
+                total.unhealed += stats.unhealed;
+                total.failed += stats.failed;
+                total.complete &= stats.complete;
+            }
+            total
+        })
+    }
+
+    /// Runs one round of a new rebuild in each set, and returns the drives that it completed.
+    pub fn rebuild_all(self) -> BoxFuture<'a, Vec<VerifiedDrive>> {
+        Box::pin(async move {
+            self.store
+                .sets
+                .iter()
+                .for_each(|set| set.rebuilt.lock().clear());
+            let sets = self.store.set_ids().into_iter();
+            let sets = sets.filter(|set| self.needs_rebuild(*set));
+            for mut rebuild in sets.filter_map(|set| self.rebuild(set, None)) {
+                while rebuild.step().await == RebuildStep::Continue {}
+            }
+            self.verified_drives()
+        })
     }
 }
 

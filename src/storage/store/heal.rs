@@ -9,13 +9,15 @@
 //! lacks shards. After such a release it does not check intact versions again, so that a round
 //! eventually fits between two client requests.
 
-pub(crate) mod coverage;
 pub(crate) mod damage;
 pub(crate) mod forward;
 mod lost;
 mod parts;
+mod pass;
+pub(crate) mod rebuild;
 pub(crate) mod scan;
 mod scope;
+pub(crate) mod scrub;
 
 use std::collections::BTreeMap;
 use std::pin::pin;

@@ -14,8 +14,10 @@ pub(crate) mod lifecycle_source;
 mod locality;
 mod presumption;
 mod query;
+pub(crate) mod rebuilt;
 mod rescan;
 pub(crate) mod services;
+mod slow_heals;
 pub(crate) mod stragglers;
 mod under_replicated;
 pub(crate) mod unhealed;
@@ -55,8 +57,10 @@ use crate::set::heal_queue::HealQueue;
 use crate::set::hedge::HedgeTimer;
 use crate::set::leaseholder::{Lease, Leaseholder, is_lease_error};
 use crate::set::presumption::PresumptionDelay;
+use crate::set::rebuilt::RebuiltDrive;
 use crate::set::rescan::RescanSlots;
 use crate::set::services::StoreServices;
+use crate::set::slow_heals::SlowHeals;
 use crate::set::stragglers::Stragglers;
 use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
@@ -118,6 +122,8 @@ pub(crate) struct ErasureSet {
     pub(crate) unmovable_since: parking_lot::Mutex<HashMap<Arc<RecordKey>, Instant>>,
     pub(crate) full_file_check: FullFileCheck,
     pub(crate) rescan: RescanSlots,
+    pub(crate) rebuilt: parking_lot::Mutex<Vec<RebuiltDrive>>,
+    slow_heals: SlowHeals,
     pub(crate) stragglers: Stragglers,
     pub(crate) hedge: HedgeTimer,
     pub(crate) presumption_delay: PresumptionDelay,
@@ -230,6 +236,8 @@ impl ErasureSet {
             unmovable_since: parking_lot::Mutex::default(),
             full_file_check: FullFileCheck::default(),
             rescan: RescanSlots::default(),
+            rebuilt: parking_lot::Mutex::default(),
+            slow_heals: SlowHeals::default(),
             hedge: HedgeTimer::new(config.drives.len()),
             stragglers: Stragglers::new(config.drives.clone()),
             presumption_delay: PresumptionDelay::default(),
@@ -310,6 +318,12 @@ impl ErasureSet {
         self.drives
             .iter()
             .any(|drive| drive.status() == Status::Rebuilding)
+    }
+
+    /// Returns the drives whose responses count toward the read quorum.
+    pub(crate) fn voting_drives(&self) -> DriveMask {
+        let is_voting = |drive_index: &usize| self.quorum_role(*drive_index) == QuorumRole::Voting;
+        (0..self.len()).filter(is_voting).collect()
     }
 
     /// Returns the number of offline drives.

@@ -30,7 +30,6 @@ use crate::counters::Counters;
 use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
 use crate::error::{Error, WriteError};
-use crate::heal::coverage::ScanCoverage;
 use crate::list::versions::{VersionsPage, VersionsRequest, list_versions};
 use crate::list::{ListPage, ListRequest, list};
 use crate::pools::{Pools, SlotPool};
@@ -71,8 +70,6 @@ pub struct Store {
     pub(crate) relocation_locks: KeyLocks,
     pub(crate) active_writes: Arc<ActiveWrites>,
     pub(crate) services: Arc<StoreServices>,
-    /// The results of this process's heal scans.
-    pub(crate) scan_coverage: Arc<ScanCoverage>,
     counters: Arc<Counters>,
 }
 
@@ -130,7 +127,6 @@ impl Store {
             sets,
             active_writes: Arc::default(),
             services: shared.services,
-            scan_coverage: Arc::default(),
             counters,
         }
     }

@@ -23,7 +23,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use maintenance::{ClusterBucketState, StoreSync};
 use server_config::{Environment, load};
 use store::{
-    CompleteParams, DeleteParams, HealDepth, ListRequest, ListedUpload, ListedVersion, NewUpload,
+    CompleteParams, DeleteParams, ListRequest, ListedUpload, ListedVersion, NewUpload,
     ObjectMetadata, Part, Preconditions, PutParams, PutPartParams, ScanStats, Store, StoreServices,
     UploadsRequest, Versioning, VersionsRequest,
 };
@@ -403,9 +403,7 @@ impl TestNode {
 
     /// Reads every shard, and repairs what is damaged.
     pub(crate) async fn scrub(&self) -> ScanStats {
-        let mut scrub = self.store.healer().scan(HealDepth::Shards, None);
-        while scrub.step().await {}
-        scrub.stats()
+        self.store.healer().scrub_all().await
     }
 
     /// Scrubs until all objects are healthy and all drives count toward quorum. A scrub covers a
@@ -434,7 +432,7 @@ impl TestNode {
         panic!("{context}: not repaired: {status:?} {found:?}");
     }
 
-    /// Runs a heal scan and activates the rebuilt drives.
+    /// Runs a rebuild and a heal scan, and activates the rebuilt drives.
     async fn heal_scan(&self) -> ScanStats {
         // A drive that starts rebuilding later is admitted in the next round.
         let rebuilding = rebuilding_drives(&self.topology);
@@ -443,11 +441,12 @@ impl TestNode {
             let target = rebuild_target(&self.topology, drive, &self.cluster_state);
             assert!(target.is_some(), "a rebuilding drive was not admitted");
         }
-        let mut scan = self.store.healer().scan(HealDepth::Records, None);
+        let verified = self.store.healer().rebuild_all().await;
+        let mut scan = self.store.healer().scan(None);
         while scan.step().await {}
         for drive in rebuilding_drives(&self.topology) {
             let target = rebuild_target(&self.topology, &drive, &self.cluster_state);
-            if target.is_some_and(|target| scan.verified_drives().contains(&target)) {
+            if target.is_some_and(|target| verified.contains(&target)) {
                 activate(&self.cluster_state, &drive).await;
             }
         }

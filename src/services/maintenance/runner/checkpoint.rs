@@ -31,7 +31,7 @@ impl IndexPosition {
 
 /// A checkpoint on this node's drives, for work that stays on the node. It needs no Raft quorum.
 pub struct LocalCheckpoint<T> {
-    key: &'static str,
+    key: String,
     value: T,
     /// Counts the writes. A drive that was offline or full has a lower number.
     sequence: u64,
@@ -41,7 +41,7 @@ pub struct LocalCheckpoint<T> {
 
 impl<T: Default + PartialEq + Serialize + DeserializeOwned + Send> LocalCheckpoint<T> {
     /// Reads the checkpoint with this metadata key, which must not be a prefix of another.
-    pub fn load<'a>(store: &'a Store, key: &'static str) -> BoxFuture<'a, Self> {
+    pub fn load<'a>(store: &'a Store, key: &'a str) -> BoxFuture<'a, Self> {
         Box::pin(async move {
             let copies = store.load_checkpoint_copies(key).await;
             let (sequence, value) = copies
@@ -50,7 +50,7 @@ impl<T: Default + PartialEq + Serialize + DeserializeOwned + Send> LocalCheckpoi
                 .max_by_key(|(sequence, _)| *sequence)
                 .unwrap_or_default();
             Self {
-                key,
+                key: key.to_owned(),
                 value,
                 sequence,
                 is_unsaved: false,
@@ -82,7 +82,7 @@ impl<T: Default + PartialEq + Serialize + DeserializeOwned + Send> LocalCheckpoi
             self.value = value;
             // The caller may cancel the write.
             self.is_unsaved = true;
-            self.is_unsaved = !store.save_checkpoint(self.key, json).await;
+            self.is_unsaved = !store.save_checkpoint(&self.key, json).await;
             if self.is_unsaved {
                 return Err("all drives of this node are offline or full".into());
             }

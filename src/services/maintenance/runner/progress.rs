@@ -27,6 +27,8 @@ pub enum Extent {
     Items(u64),
     /// The record keys of the slots that this node leases.
     LeasedKeys,
+    /// All record keys in the erasure set with this ID.
+    SetKeys(usize),
     /// All record keys in these pools.
     PoolKeys(BTreeSet<u16>),
     /// The current objects in one bucket, or in all.

@@ -145,6 +145,21 @@ async fn many_jobs_of_one_kind_take_turns_within_its_share() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_set_gets_the_full_speed_even_if_another_stalls() {
+    let fixture = Fixture::new();
+    let stalled = FakeJob {
+        step_time: Duration::from_secs(3600),
+        ..FakeJob::default()
+    };
+    let jobs = [stalled, FakeJob::default(), FakeJob::default()];
+    for (set, job) in jobs.into_iter().enumerate() {
+        let runner = Arc::clone(&fixture.runner);
+        tokio::spawn(async move { runner.run_for_set(JobKind::Heal, set, job).await });
+    }
+    assert_eq!(fixture.measure([JobKind::Heal]).await, [2 * 50]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn stalled_step_does_not_block_other_kinds() {
     let fixture = Fixture::new();
     fixture.spawn(

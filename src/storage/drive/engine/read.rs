@@ -571,6 +571,7 @@ impl<'s> PageBuilder<'s> {
                     header: value.header,
                     committed: is_committed,
                     incomplete,
+                    disk_position: value.location.segment << 32 | u64::from(value.location.offset),
                 });
             }
             Choice::Skip => {}

@@ -252,6 +252,8 @@ impl Disk {
                     committed: self.is_committed(stored.slot, stored),
                     incomplete: scan.selector == VersionSelector::All
                         && stored.inline == Some(NO_SHARD),
+                    // Records have no location, and arrive in about the order of their times.
+                    disk_position: stored.record.header.modified.as_millis(),
                 }));
             let group = scan
                 .delimiter

@@ -8,10 +8,11 @@ use types::Slot;
 use crate::error::Error;
 use crate::heal::{HealMode, heal};
 use crate::protocol::UNEXPECTED_MESSAGE;
-use crate::protocol::heal::{HealDepth, KeyHealReport};
+use crate::protocol::heal::{HealDepth, HealRequest, KeyHealReport};
 use crate::protocol::messages::{ForwardedResponse, KeyOp};
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
+use crate::set::leaseholder::NOT_LEASEHOLDER;
 
 /// Heals a key locally, or forwards the request to the slot's leaseholder.
 pub(crate) async fn heal_on_leaseholder(
@@ -26,13 +27,54 @@ pub(crate) async fn heal_on_leaseholder(
             return result;
         }
     }
-    let op = match mode {
-        HealMode::Repair => KeyOp::Heal(depth),
-        HealMode::DryRun => KeyOp::HealDryRun(depth),
+    let mut request = HealRequest {
+        depth,
+        membership: set.leaseholder.membership(),
+        is_resumed: false,
     };
-    match set.dispatch(loc, op).await? {
-        ForwardedResponse::HealReport(report) => Ok(report),
-        _ => Err(UNEXPECTED_MESSAGE),
+    loop {
+        let op = match mode {
+            HealMode::Repair => KeyOp::Heal(request),
+            HealMode::DryRun => KeyOp::HealDryRun(depth),
+        };
+        match set.dispatch(loc, op).await? {
+            ForwardedResponse::HealReport(report) => return Ok(report),
+            ForwardedResponse::HealRunning => request.is_resumed = true,
+            _ => return Err(UNEXPECTED_MESSAGE),
+        }
+    }
+}
+
+/// Executes a forwarded heal.
+pub(crate) async fn serve_heal(
+    set: &Arc<ErasureSet>,
+    record_key: &Arc<RecordKey>,
+    slot: Slot,
+    request: HealRequest,
+) -> Result<ForwardedResponse, Error> {
+    if set.leaseholder.membership() < request.membership {
+        // The sender retries, while this node applies the admission.
+        return Err(NOT_LEASEHOLDER);
+    }
+    let (healed_set, healed_key) = (Arc::clone(set), Arc::clone(record_key));
+    let heal = Box::pin(async move {
+        let report = heal(
+            &healed_set,
+            &healed_key,
+            slot,
+            request.depth,
+            HealMode::Repair,
+        )
+        .await?;
+        if !report.clean {
+            healed_set.heal_queue.request_scan();
+        }
+        Ok(report)
+    });
+    let id = (Arc::clone(record_key), request.depth);
+    match set.await_heal(id, request.is_resumed, heal).await {
+        Some(report) => report.map(ForwardedResponse::HealReport),
+        None => Ok(ForwardedResponse::HealRunning),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The heal scan and the scrub, which visit the stored keys in order.
+//! The heal scan, which visits the stored keys in order.
 //!
 //! A heal scan compares the records of each key on all drives and heals the keys that differ. Of
 //! the consistent keys, only a [`FileSampler`]'s selection is checked for shard files. If all
@@ -6,32 +6,29 @@
 //! epochs are committed and on every drive.
 //!
 //! A scan covers only the slots that this process holds. Other leaseholders run their own. Within
-//! those, its [`ScanScope`] may omit the records that are known to be on all drives. A scrub
-//! takes days, during which leases move, so it keeps its slots; see [`HealScan::with_slots`].
+//! those, its [`ScanScope`] may omit the records that are known to be on all drives.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
-use drive::{KeySpace, RecordKey, Status, WatermarkUpdate};
+use drive::{KeySpace, RecordKey, WatermarkUpdate};
 use futures_util::future::{BoxFuture, join_all};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
-use types::{DataLocation, DeploymentId, Epoch, RecordHeader, RecordKind, Slot};
+use types::{DataLocation, DeploymentId, RecordHeader, RecordKind, Slot};
 
 use crate::error::Error;
-use crate::heal::coverage::ScanCoverage;
-use crate::heal::forward::heal_tracked;
 use crate::heal::scope::ScanScope;
 use crate::heal::{HealMode, heal};
 use crate::list::union_scan::{
     DriveContent, KeyReplicas, UnionScan, join_position, split_position,
 };
-use crate::protocol::heal::{DriveCoverage, HealDepth, KeyHealReport, VerifiedDrive};
+use crate::protocol::heal::{HealDepth, KeyHealReport};
 use crate::queue::DurableQueue;
 use crate::record::location::{SlotMask, locate_record};
+use crate::set::ErasureSet;
 use crate::set::fences::raise_fences;
 use crate::set::file_check::FileSampler;
 use crate::set::leaseholder::Lease;
-use crate::set::{ErasureSet, QuorumRole};
 
 /// The maximum number of keys compared in one step.
 const MAX_KEYS_PER_STEP: usize = 512;
@@ -39,11 +36,8 @@ const MAX_KEYS_PER_STEP: usize = 512;
 const HEAL_CONCURRENCY: usize = 16;
 /// How many keys that have only tombstones count as one key. They have no shards to read or write.
 const TOMBSTONES_PER_HEAL: usize = 16;
-/// How often a failed repair of the queue is repeated during a rebuild, which would otherwise need
-/// another scan.
-const QUEUE_REPAIR_RETRIES: usize = 3;
 
-/// The statistics of a heal scan or scrub.
+/// The statistics of a heal scan, rebuild or scrub.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScanStats {
     /// Record keys found in the slots of the scan.
@@ -62,6 +56,8 @@ pub struct ScanStats {
     pub undecidable: u64,
     /// Keys that are still not healthy on all drives, including lost ones.
     pub unhealed: u64,
+    /// Those of them whose heal returned an error.
+    pub failed: u64,
     /// Whether the scan covered all keys on all drives, from start to end.
     pub complete: bool,
 }
@@ -73,25 +69,35 @@ impl ScanStats {
         self.complete && self.repaired == 0 && self.unhealed == 0
     }
 
-    fn add_report(&mut self, report: &KeyHealReport) {
-        self.repaired += report.repaired;
-        self.collected_tombstones += report.collected_tombstones;
-        self.discarded_records += report.discarded_records;
-        self.lost += report.lost;
-        self.undecidable += report.undecidable;
-        self.unhealed += u64::from(!report.clean);
+    /// Counts the result of healing a key, and logs a failure.
+    pub(super) fn add_result(
+        &mut self,
+        set: &ErasureSet,
+        record_key: &RecordKey,
+        result: &Result<KeyHealReport, Error>,
+    ) {
+        self.examined += 1;
+        let report = result.as_ref().inspect_err(|error| {
+            tracing::warn!(object = set.object_name(record_key), %error, "failed to heal key");
+        });
+        self.unhealed += u64::from(!report.is_ok_and(|report| report.clean));
+        self.failed += u64::from(report.is_err());
+        if let Ok(report) = report {
+            self.repaired += report.repaired;
+            self.collected_tombstones += report.collected_tombstones;
+            self.discarded_records += report.discarded_records;
+            self.lost += report.lost;
+            self.undecidable += report.undecidable;
+        }
     }
 }
 
-/// An incremental heal scan or scrub of all sets.
+/// An incremental heal scan of all sets.
 pub struct HealScan {
     deployment: DeploymentId,
     sets: Vec<Arc<ErasureSet>>,
-    depth: HealDepth,
     /// Whether to omit the records that heal watermarks cover.
     changes_only: bool,
-    /// The slots to scan, if they are not those that this process holds.
-    slots: Option<Vec<Slot>>,
     /// Whether the scope of any set so far omitted records.
     is_partial: bool,
     /// The index of the current set.
@@ -99,8 +105,6 @@ pub struct HealScan {
     progress: Option<SetProgress>,
     stats: ScanStats,
     keys_visited: u64,
-    verified_drives: Vec<VerifiedDrive>,
-    coverage: Arc<ScanCoverage>,
     queue: Arc<DurableQueue>,
     /// Whether no key or drive has been skipped so far.
     gapless: bool,
@@ -125,9 +129,6 @@ struct SetProgress {
     leases: Vec<(Lease, DriveMask)>,
     /// For each of those, the sequence up to which its writes were committed by then.
     committed: Vec<u64>,
-    membership: Epoch,
-    /// The drives that are not known to hold everything seen so far.
-    stale: DriveMask,
     /// The slots with keys that are not clean.
     unclean: HashSet<Slot>,
     /// The slots with tombstones that a relocation or rebuild kept from being collected.
@@ -138,25 +139,12 @@ struct SetProgress {
 }
 
 impl SetProgress {
-    /// Copies the pending queue entries to the drives that lack them. A rebuilding drive must not
-    /// vote without them.
+    /// Copies the pending queue entries to the drives that lack them.
     async fn repair_queue(&mut self, set: &Arc<ErasureSet>, queue: &DurableQueue) {
         let is_current = |lease: &Lease| set.leaseholder.lease(lease.fence.slot) == Ok(*lease);
-        let drives = set.drives.iter().enumerate();
-        let rebuilding = drives.filter(|(_, drive)| drive.status() == Status::Rebuilding);
-        let rebuilding: DriveMask = rebuilding.map(|(drive_index, _)| drive_index).collect();
         let mut leases: Vec<Lease> = self.leases.iter().map(|(lease, _)| *lease).collect();
         leases.retain(is_current);
-        let mut report = queue.repair(set, &leases).await;
-        for _ in 0..QUEUE_REPAIR_RETRIES {
-            leases.retain(is_current);
-            let is_finished = report.unfinished == SlotMask::default()
-                && rebuilding.without(report.complete_drives).is_empty();
-            if rebuilding.is_empty() || is_finished {
-                break;
-            }
-            report = queue.repair(set, &leases).await;
-        }
+        let report = queue.repair(set, &leases).await;
         for (lease, raised) in self.leases.iter_mut().filter(|entry| is_current(&entry.0)) {
             *raised = if report.unfinished.contains(lease.fence.slot) {
                 DriveMask::NONE
@@ -219,25 +207,19 @@ impl HealScan {
         deployment: DeploymentId,
         sets: &[Arc<ErasureSet>],
         required_sets: HashSet<usize>,
-        coverage: &Arc<ScanCoverage>,
         queue: &Arc<DurableQueue>,
-        depth: HealDepth,
         position: Option<&[u8]>,
     ) -> Self {
         let (set, start_key) = split_position(position.unwrap_or_default());
         Self {
             deployment,
             sets: sets.to_vec(),
-            depth,
             changes_only: false,
-            slots: None,
             is_partial: false,
             set,
             progress: None,
             stats: ScanStats::default(),
             keys_visited: 0,
-            verified_drives: Vec::new(),
-            coverage: Arc::clone(coverage),
             queue: Arc::clone(queue),
             gapless: set == 0 && start_key.is_empty(),
             required_sets,
@@ -248,13 +230,6 @@ impl HealScan {
     /// Makes the scan omit the records that heal watermarks cover.
     pub(crate) fn changes_only(mut self) -> Self {
         self.changes_only = true;
-        self
-    }
-
-    /// Makes a scrub cover exactly these slots. The keys of a slot that another node holds are
-    /// verified by that node.
-    pub(crate) fn with_slots(mut self, slots: Vec<Slot>) -> Self {
-        self.slots = Some(slots);
         self
     }
 
@@ -271,17 +246,6 @@ impl HealScan {
     /// Returns whether the scan has omitted records that heal watermarks cover.
     pub fn is_partial(&self) -> bool {
         self.is_partial
-    }
-
-    /// Returns the drives that have every record known to a read quorum.
-    ///
-    /// A rebuilding drive among them may count toward quorum (commit rule 10, drive admission). A
-    /// record that cannot be decided or written to a drive excludes that drive. The result is empty
-    /// unless the scan started at the beginning and this process holds all slots.
-    /// [`Healer::verified_drives`](crate::Healer::verified_drives) combines the results of all
-    /// nodes.
-    pub fn verified_drives(&self) -> &[VerifiedDrive] {
-        &self.verified_drives
     }
 
     /// Returns an opaque position from which to resume after a restart.
@@ -307,35 +271,25 @@ impl HealScan {
                 None => self.start_set(&set).await,
             };
             let (keys_to_heal, ended) = self.next_keys(&set, &mut progress).await;
-            let heals = keys_to_heal
-                .iter()
-                .map(|parsed| self.heal_key(&set, parsed.as_ref()));
-            for ((slot, report), parsed) in join_all(heals).await.into_iter().zip(&keys_to_heal) {
-                self.stats.examined += 1;
-                let has_moved = slot.is_some_and(|slot| !set.leaseholder.holds(slot));
-                match report {
-                    // The lease has moved, so the new leaseholder scans the key.
-                    Err(_) if self.slots.is_none() && has_moved => {}
-                    // The leaseholder reports what it could not repair.
-                    Ok(report) if self.slots.is_some() && has_moved => {
-                        self.stats.repaired += report.repaired
-                    }
-                    Ok(report) => {
-                        self.stats.add_report(&report);
-                        progress.stale = progress.stale.union(report.stale_after);
-                        if !report.clean {
-                            progress.unclean.extend(slot);
-                        }
-                    }
-                    Err(error) => {
-                        let object = parsed.as_ref().map(|(key, _)| set.object_name(key));
-                        tracing::warn!(object, %error, "failed to heal key");
-                        progress.stale = DriveMask::all(set.len());
-                        self.stats.unhealed += 1;
-                        progress.unclean.extend(slot);
+            let heals = keys_to_heal.iter().map(|(record_key, slot)| {
+                let healing = heal(
+                    &set,
+                    record_key,
+                    *slot,
+                    HealDepth::Records,
+                    HealMode::Repair,
+                );
+                set.under_replicated
+                    .track_heal(record_key, set.len(), healing)
+            });
+            for (report, (record_key, slot)) in join_all(heals).await.iter().zip(&keys_to_heal) {
+                // If the lease has moved, the new leaseholder scans the key.
+                if report.is_ok() || set.leaseholder.holds(*slot) {
+                    self.stats.add_result(&set, record_key, report);
+                    if !report.as_ref().is_ok_and(|report| report.clean) {
+                        progress.unclean.insert(*slot);
                     }
                 }
-                self.gapless &= slot.is_some();
             }
             if ended {
                 progress.repair_queue(&set, &self.queue).await;
@@ -347,13 +301,12 @@ impl HealScan {
         })
     }
 
-    /// Returns the next keys to heal, with `None` for a malformed one, and whether they are the
-    /// last of the set.
+    /// Returns the next keys to heal, and whether they are the last of the set.
     async fn next_keys(
         &mut self,
         set: &Arc<ErasureSet>,
         progress: &mut SetProgress,
-    ) -> (Vec<Option<ParsedKey>>, bool) {
+    ) -> (Vec<ParsedKey>, bool) {
         let mut keys_to_heal = Vec::new();
         let mut deleted = 0;
         for _ in 0..MAX_KEYS_PER_STEP {
@@ -361,7 +314,7 @@ impl HealScan {
                 break;
             }
             if let Some(queued) = progress.queued.pop_front() {
-                keys_to_heal.push(Some(queued));
+                keys_to_heal.push(queued);
                 continue;
             }
             let Some(replicas) = progress.union.next().await else {
@@ -375,27 +328,32 @@ impl HealScan {
             progress.unvisited.remove(replicas.record_key.as_slice());
             let Some((record_key, slot)) = self.parse_key(&replicas.record_key) else {
                 self.stats.keys += 1;
-                if self.needs_heal(set, &replicas, None) {
-                    keys_to_heal.push(None);
+                if needs_heal(set, &replicas, None) {
+                    tracing::warn!("failed to heal a malformed record key");
+                    self.stats.unhealed += 1;
+                    self.gapless = false;
                 }
                 continue;
             };
-            let has_moved = self.slots.is_none() && !set.leaseholder.holds(slot);
-            if !progress.scope.contains(slot) || has_moved {
+            if !progress.scope.contains(slot) || !set.leaseholder.holds(slot) {
                 continue;
             }
             self.stats.keys += 1;
-            if has_due_tombstone(set, &replicas, Some(slot)) && defers_collection(set, slot) {
+            // A scan that omits drives raises no watermark, so the next one finds the tombstone.
+            if has_due_tombstone(set, &replicas, Some(slot))
+                && defers_collection(set, slot)
+                && !progress.scope.omits_drives()
+            {
                 progress.uncollected.insert(slot);
             }
             if let Some(prefix) = progress.scope.omitted_parts(&record_key, slot, &replicas) {
                 progress.queue_parts(set, prefix, slot).await;
                 // Last, because only the upload's tombstone leads a later scan to the parts.
                 progress.queued.push_back((record_key, slot));
-            } else if self.needs_heal(set, &replicas, Some(slot))
+            } else if needs_heal(set, &replicas, Some(slot))
                 || progress.should_check_files(set, &replicas)
             {
-                keys_to_heal.push(Some((record_key, slot)));
+                keys_to_heal.push((record_key, slot));
                 let is_deleted = replicas
                     .headers()
                     .all(|header| header.kind == RecordKind::Tombstone);
@@ -408,25 +366,16 @@ impl HealScan {
     async fn start_set(&mut self, set: &Arc<ErasureSet>) -> SetProgress {
         let start_key = std::mem::take(&mut self.start_key);
         let from_start = start_key.is_empty();
-        let membership = set.leaseholder.membership();
         let held = set.leaseholder.leases();
-        let leases = match self.depth {
-            HealDepth::Records => raise_fences(set, held.clone()).await,
-            HealDepth::Shards => Vec::new(),
-        };
-        if self.depth == HealDepth::Records {
-            // These objects are committed, so this scan finds them.
-            set.rescan.take_moved_parts();
-        }
+        let leases = raise_fences(set, held.clone()).await;
+        // These objects are committed, so this scan finds them.
+        set.rescan.take_moved_parts();
         let committed = leases
             .iter()
             .map(|(lease, _)| set.leaseholder.committed_sequence(*lease));
         let committed = committed.collect();
-        let check_all_files = self.depth == HealDepth::Shards
-            || from_start && set.full_file_check.take_due(set.offline_count() == 0);
-        let scope = if let Some(slots) = &self.slots {
-            ScanScope::of_slots(slots.iter().copied())
-        } else if self.changes_only && !check_all_files {
+        let check_all_files = from_start && set.full_file_check.take_due(set.offline_count() == 0);
+        let scope = if self.changes_only && !check_all_files {
             ScanScope::changes(set, &held).await
         } else {
             ScanScope::full(&held)
@@ -440,8 +389,6 @@ impl HealScan {
             unvisited: unvisited.into_iter().flatten().collect(),
             leases,
             committed,
-            membership,
-            stale: DriveMask::NONE,
             unclean: HashSet::new(),
             uncollected: HashSet::new(),
             sample: (!check_all_files).then(FileSampler::default),
@@ -457,13 +404,7 @@ impl HealScan {
         let is_current = |(lease, _): &&(Lease, DriveMask)| {
             set.leaseholder.lease(lease.fence.slot) == Ok(*lease)
         };
-        if progress.from_start && self.depth == HealDepth::Records {
-            let slots = progress.leases.iter().filter(is_current);
-            let slots = slots.map(|(lease, _)| lease.fence.slot).collect();
-            // A drive that lost records may still have the watermarks that cover them.
-            if !progress.scope.is_partial() {
-                self.record_verified_drives(set, progress, slots);
-            }
+        if progress.from_start {
             progress.record_pending_work(set, is_complete);
             let leases_unchanged =
                 !progress.leases.is_empty() && progress.leases.iter().all(|held| is_current(&held));
@@ -471,7 +412,7 @@ impl HealScan {
                 set.full_file_check.mark_unfinished();
             }
         }
-        if !is_complete || self.depth != HealDepth::Records {
+        if !is_complete {
             return;
         }
         // Most under-replicated keys are healed by now, even in slots whose lease has moved.
@@ -505,91 +446,32 @@ impl HealScan {
         }
     }
 
-    /// Records the drives that are up to date for `slots`, provided that a read quorum was scanned
-    /// completely.
-    fn record_verified_drives(
-        &mut self,
-        set: &ErasureSet,
-        progress: &SetProgress,
-        slots: SlotMask,
-    ) {
-        let raised = progress.leases.iter().map(|(_, raised)| *raised);
-        let responsive = raised.fold(progress.union.responsive_drives(), DriveMask::intersection);
-        let is_voting = |drive_index: &usize| set.quorum_role(*drive_index) == QuorumRole::Voting;
-        let voters = responsive
-            .intersection(progress.union.fully_scanned_drives())
-            .iter()
-            .filter(is_voting);
-        let verified = if voters.count() >= set.standard.read_quorum() {
-            responsive.without(progress.stale)
-        } else {
-            DriveMask::NONE
-        };
-        let number = self.set - 1;
-        let drive = |drive_index| VerifiedDrive {
-            set: number,
-            drive_index,
-            membership_epoch: progress.membership,
-        };
-        if slots.is_all() {
-            self.verified_drives.extend(verified.iter().map(drive));
-        }
-        let entries = verified
-            .iter()
-            .map(drive)
-            .map(|drive| DriveCoverage { drive, slots });
-        self.coverage.replace(&self.sets, number, entries.collect());
-    }
-
-    /// Returns whether a key must be passed to heal.
-    fn needs_heal(&self, set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
-        let is_listed = || set.unhealed.get(&replicas.record_key).is_some();
-        if self.depth == HealDepth::Shards || !replicas.is_consistent() || is_listed() {
-            return true;
-        }
-        // A part may belong to a closed upload.
-        let space = replicas.record_key.get(RecordKey::PREFIX_LEN - 1);
-        if space == Some(&KeySpace::Parts.code()) {
-            return true;
-        }
-        // A drive accepts a multipart record even if it lacks some of the parts.
-        if replicas
-            .headers()
-            .any(|header| header.location == DataLocation::Parts)
-        {
-            return true;
-        }
-        has_due_tombstone(set, replicas, slot)
-    }
-
-    async fn heal_key(
-        &self,
-        set: &Arc<ErasureSet>,
-        parsed: Option<&ParsedKey>,
-    ) -> (Option<Slot>, Result<KeyHealReport, Error>) {
-        let Some((record_key, slot)) = parsed else {
-            return (None, Err(Error::Damaged));
-        };
-        if self.slots.is_some() {
-            let report = heal_tracked(set, record_key, *slot, self.depth).await;
-            if report.is_err() && !set.leaseholder.holds(*slot) {
-                // The queue retries until the leaseholder responds.
-                set.heal_queue.push(record_key, *slot, self.depth);
-            }
-            return (Some(*slot), report);
-        }
-        let healing = heal(set, record_key, *slot, self.depth, HealMode::Repair);
-        let tracked = set
-            .under_replicated
-            .track_heal(record_key, set.len(), healing);
-        (Some(*slot), tracked.await)
-    }
-
     fn parse_key(&self, record_key: &[u8]) -> Option<ParsedKey> {
         let record_key = RecordKey::from_bytes(record_key)?;
         let (_, _, location) = locate_record(self.deployment, &record_key)?;
         Some((Arc::new(record_key), location.slot))
     }
+}
+
+/// Returns whether a key must be passed to heal.
+fn needs_heal(set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
+    let is_listed = || set.unhealed.get(&replicas.record_key).is_some();
+    if !replicas.is_consistent() || is_listed() {
+        return true;
+    }
+    // A part may belong to a closed upload.
+    let space = replicas.record_key.get(RecordKey::PREFIX_LEN - 1);
+    if space == Some(&KeySpace::Parts.code()) {
+        return true;
+    }
+    // A drive accepts a multipart record even if it lacks some of the parts.
+    if replicas
+        .headers()
+        .any(|header| header.location == DataLocation::Parts)
+    {
+        return true;
+    }
+    has_due_tombstone(set, replicas, slot)
 }
 
 /// Returns whether a key has a tombstone from before the current lease.

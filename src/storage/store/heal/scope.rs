@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drive::{HealWatermarks, KeySpace, RecordKey, Status};
+use drive::{HealWatermarks, KeySpace, RecordKey};
 use futures_util::future::join_all;
 use quorum::DriveMask;
 use types::{RecordKind, SequenceNumber, Slot};
@@ -15,19 +15,15 @@ use crate::set::leaseholder::Lease;
 /// The records of one set that a scan visits: those of some slots, above their heal watermarks.
 pub(super) struct ScanScope {
     marks: Arc<HealWatermarks>,
-    /// The drives whose watermarks are unknown because they were offline. They are not scanned,
-    /// even if they return.
+    /// The drives whose watermarks are unknown because they were offline or rebuilding. They are not
+    /// scanned, even if they return.
     offline: DriveMask,
 }
 
 impl ScanScope {
     /// Returns the scope with all records of the leased slots.
     pub(super) fn full(leases: &[Lease]) -> Self {
-        Self::of_slots(leases.iter().map(|lease| lease.fence.slot))
-    }
-
-    /// Returns the scope with all records of these slots.
-    pub(super) fn of_slots(slots: impl Iterator<Item = Slot>) -> Self {
+        let slots = leases.iter().map(|lease| lease.fence.slot);
         let marks = slots.map(|slot| (slot, SequenceNumber::ZERO));
         Self {
             marks: Arc::new(marks.collect()),
@@ -38,20 +34,18 @@ impl ScanScope {
     /// Returns the scope with the records of the leased slots that some drive may lack.
     ///
     /// A slot's watermark is the lowest on any drive, so it is also valid for a drive that was
-    /// rolled back. A drive that reports none makes the scope full.
+    /// rolled back. A drive that reports none makes the scope full, unless it is being rebuilt.
     pub(super) async fn changes(set: &ErasureSet, leases: &[Lease]) -> Self {
-        let is_rebuilding = set
-            .drives
-            .iter()
-            .any(|drive| drive.status() == Status::Rebuilding);
-        if is_rebuilding || leases.is_empty() {
+        if leases.is_empty() {
             return Self::full(leases);
         }
+        let voting = set.voting_drives();
         let responses = join_all(set.drives.iter().map(|drive| drive.heal_watermarks())).await;
         let mut by_drive = Vec::new();
         let mut offline = DriveMask::NONE;
         for (drive_index, response) in responses.into_iter().enumerate() {
             match response {
+                _ if !voting.contains(drive_index) => offline.insert(drive_index),
                 Err(drive::Error::Offline(_)) => offline.insert(drive_index),
                 response => by_drive.push(response.unwrap_or_default()),
             }
@@ -80,6 +74,11 @@ impl ScanScope {
         UnionScan::new(set, position)
             .without(self.offline)
             .above(Arc::clone(&self.marks))
+    }
+
+    /// Returns whether the scope leaves out any drive.
+    pub(super) fn omits_drives(&self) -> bool {
+        !self.offline.is_empty()
     }
 
     /// Returns whether the scope includes any records of a slot.

@@ -50,12 +50,17 @@ pub(crate) struct UnionScan {
     prefix: Vec<u8>,
     /// If set, drives may omit other slots and the records that these watermarks cover.
     above: Option<Arc<HealWatermarks>>,
+    /// The index of the drive whose disk positions are reported.
+    position_source: usize,
 }
 
 /// One record key with each drive's records.
 pub(crate) struct KeyReplicas {
     pub(crate) record_key: Vec<u8>,
     pub(crate) by_drive: Vec<DriveContent>,
+    /// The highest disk position of the key's records on the drive that
+    /// [`UnionScan::with_positions_of`] selects, or `u64::MAX` if it has none.
+    pub(crate) disk_position: u64,
 }
 
 /// What one drive stores for a record key.
@@ -145,6 +150,7 @@ impl UnionScan {
             with_gaps: DriveMask::NONE,
             prefix: Vec::new(),
             above: None,
+            position_source: 0,
         }
     }
 
@@ -169,6 +175,12 @@ impl UnionScan {
     /// Limits a scan that has not started to the records above `marks`.
     pub(crate) fn above(mut self, marks: Arc<HealWatermarks>) -> Self {
         self.above = Some(marks);
+        self
+    }
+
+    /// Selects the drive for [`KeyReplicas::disk_position`].
+    pub(crate) fn with_positions_of(mut self, drive_index: usize) -> Self {
+        self.position_source = drive_index;
         self
     }
 
@@ -203,6 +215,7 @@ impl UnionScan {
             .filter_map(|(cursor, _)| cursor.record_key());
         let record_key = next_keys.min()?.to_vec();
         let mut by_drive = vec![DriveContent::Offline; self.set.len()];
+        let mut disk_position = None;
         for (cursor, state) in &mut self.cursors {
             let end = match cursor.record_key() {
                 Some(name) if name == record_key => cursor.group_end(),
@@ -213,6 +226,9 @@ impl UnionScan {
                 .records
                 .get(cursor.offset..end)
                 .unwrap_or_default();
+            if cursor.drive_index == self.position_source {
+                disk_position = content.iter().map(|record| record.disk_position).max();
+            }
             if let Some(slot) = by_drive.get_mut(cursor.drive_index) {
                 *slot = match state {
                     CursorState::Reading(_) if content.iter().any(|record| record.incomplete) => {
@@ -235,6 +251,7 @@ impl UnionScan {
         Some(KeyReplicas {
             record_key,
             by_drive,
+            disk_position: disk_position.unwrap_or(u64::MAX),
         })
     }
 

@@ -9,7 +9,7 @@ use crate::error::{Cause, Error};
 use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::foreign::{ForeignMetadata, ForeignRemoval, ForeignVersion};
 use crate::protocol::heal::{
-    DamageKind, DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
+    DamageKind, DamagedVersion, DriveCoverage, HealDepth, HealRequest, KeyHealReport, Resolution,
 };
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::protocol::preconditions::{EtagPattern, Preconditions};
@@ -49,7 +49,7 @@ pub(crate) fn decode_response(response: ForwardResponse) -> Result<ForwardedResp
 convert_oneof!(ForwardedRequest => pb::ForwardRequest, pb::forward_request::Kind {
     KeyOp { set, record_key, op } => Key(pb::KeyRequest { set, record_key, op }),
     Drain(bucket) => DrainBucket(bucket),
-    GetScanCoverage => GetScanCoverage(Empty {}),
+    RepairQueue(set) => RepairQueue(set),
     ListUnhealedKeys(start) => ListUnhealedKeys(start),
     GetQueueStats => GetQueueStats(Empty {}),
     PurgeQueue(target) => PurgeQueue(target),
@@ -69,7 +69,7 @@ convert_oneof!(KeyOp => pb::KeyOperation, pb::key_operation::Kind {
     AbortUpload(now) => AbortUpload(pb::AbortUpload { now }),
     ReadVersion(selector) => ReadVersion(selector),
     ReadHistory => ReadHistory(Empty {}),
-    Heal(depth) => Heal(depth),
+    Heal(request) => Heal(request),
     HealDryRun(depth) => HealDryRun(depth),
     FindDamage(depth) => FindDamage(depth),
     ResolveDamage(resolution) => ResolveDamage(resolution),
@@ -130,7 +130,8 @@ convert_oneof!(ForwardedResponse => pb::Output, pb::output::Kind {
     History(headers) => History(pb::VersionHistory { headers }),
     HealReport(report) => HealReport(report),
     Drained(slots) => DrainedSlots(slots),
-    ScanCoverage(drives) => ScanCoverage(pb::ScanCoverage { drives }),
+    HealRunning => HealRunning(Empty {}),
+    QueueCoverage(drives) => QueueCoverage(pb::QueueCoverage { drives }),
     UnhealedKeys(record_keys) => UnhealedKeys(pb::UnhealedKeyList { record_keys }),
     Damage(versions) => Damage(pb::DamageList { versions }),
     Expired(is_unfinished) => ExpiryUnfinished(is_unfinished),
@@ -154,8 +155,8 @@ convert_struct!(QueueReport => pb::QueueReport { changed, listed });
 convert_struct!(ListedQueueEntry => pb::ListedQueueEntry {
     queued_at, bucket, key, event, is_dead_letter,
 });
-convert_struct!(DriveCoverage => pb::DriveCoverage { drive, slots });
-convert_struct!(VerifiedDrive => pb::VerifiedDrive { set, drive_index, membership_epoch });
+convert_struct!(DriveCoverage => pb::DriveCoverage { drive_index, membership, slots });
+convert_struct!(HealRequest => pb::HealRequest { depth, membership, is_resumed });
 convert_struct!(DamagedVersion => pb::DamagedVersion { header, kind, previous });
 convert_enum!(DamageKind => pb::DamageKind { Lost, Undecidable });
 convert! {

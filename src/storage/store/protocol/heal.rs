@@ -14,6 +14,17 @@ pub enum HealDepth {
     Shards,
 }
 
+/// A request to the leaseholder to repair a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct HealRequest {
+    pub(crate) depth: HealDepth,
+    /// The set's membership index as the sender knows it. A leaseholder with an older one could
+    /// report on a drive that has been replaced.
+    pub(crate) membership: Epoch,
+    /// Whether it asks for the result of a heal that an earlier request left running.
+    pub(crate) is_resumed: bool,
+}
+
 /// The result of healing one record key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyHealReport {
@@ -63,22 +74,24 @@ impl KeyHealReport {
     }
 }
 
-/// A drive that a heal scan found to be up to date.
+/// A drive whose rebuild is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerifiedDrive {
     /// The index of its set among all sets.
     pub set: usize,
     /// Its index in the set.
     pub drive_index: usize,
-    /// The set's membership index when the scan started. The result applies only to drives that
+    /// The set's membership index when the rebuild started. The result applies only to drives that
     /// were admitted by then.
     pub membership_epoch: Epoch,
 }
 
-/// The slots for which a drive is up to date.
+/// The slots whose queue entries a drive has.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DriveCoverage {
-    pub(crate) drive: VerifiedDrive,
+    pub(crate) drive_index: usize,
+    /// The set's membership index when the entries were copied.
+    pub(crate) membership: Epoch,
     pub(crate) slots: SlotMask,
 }
 

@@ -11,7 +11,9 @@ use types::{
 
 use crate::encoding::block::EncodedBlock;
 use crate::error::Error;
-use crate::protocol::heal::{DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution};
+use crate::protocol::heal::{
+    DamagedVersion, DriveCoverage, HealDepth, HealRequest, KeyHealReport, Resolution,
+};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{
     EventContext, QueueAction, QueueReport, QueueSelection, TargetId, TargetStats,
@@ -36,8 +38,8 @@ pub(crate) enum ForwardedRequest {
     },
     /// Wait until no write to the bucket is in progress.
     Drain(BucketId),
-    /// Report which drives and slots the node's heal scans have verified.
-    GetScanCoverage,
+    /// Copy the queue entries of the node's slots to the drives of the set with this global ID.
+    RepairQueue(usize),
     /// List the objects that heal could not repair, starting at this index key.
     ListUnhealedKeys(Bytes),
     /// Report the node's queue statistics.
@@ -72,7 +74,7 @@ pub(crate) enum KeyOp {
     /// Resolve all versions with a fenced read.
     ReadHistory,
     /// Heal the key.
-    Heal(HealDepth),
+    Heal(HealRequest),
     /// Report what heal would find.
     HealDryRun(HealDepth),
     /// List its damaged versions.
@@ -111,10 +113,12 @@ pub(crate) enum ForwardedResponse {
     Current(Option<RecordHeader>),
     History(Vec<RecordHeader>),
     HealReport(KeyHealReport),
+    /// The heal continues. A resumed request returns its result.
+    HealRunning,
     /// No earlier leaseholder of these slots can commit, and the node has no write to the bucket in
     /// progress.
     Drained(SlotMask),
-    ScanCoverage(Vec<DriveCoverage>),
+    QueueCoverage(Vec<DriveCoverage>),
     UnhealedKeys(Vec<Arc<RecordKey>>),
     Damage(Vec<DamagedVersion>),
     /// Whether lifecycle rules require more changes to the key.

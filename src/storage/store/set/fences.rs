@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use drive::{Fence, InlineFrames, RecordKey, RecordsRequest, VersionSelector};
+use drive::{Drive, Fence, InlineFrames, RecordKey, RecordsRequest, VersionSelector};
 use futures_util::future::join_all;
 use quorum::DriveMask;
-use types::{BucketId, ObjectKey, SequenceNumber};
+use types::{BucketId, Epoch, ObjectKey, SequenceNumber, Slot};
 
 use crate::error::Error;
 use crate::record::location::SlotMask;
@@ -56,6 +56,39 @@ pub(crate) async fn raise_fences(
         }
     }
     raised
+}
+
+/// Raises the fences of all slots on a drive to at least `epoch`.
+pub(crate) async fn raise_drive_fences(
+    drive: &dyn Drive,
+    epoch: Epoch,
+) -> Result<(), drive::Error> {
+    let slots: Vec<Slot> = (0..Slot::COUNT).map(Slot::new).collect();
+    for batch in slots.chunks(FENCE_CONCURRENCY) {
+        let raise = |slot: &Slot| drive.read_records(fence_request(Fence { slot: *slot, epoch }));
+        for response in join_all(batch.iter().map(raise)).await {
+            match response {
+                Ok(_) | Err(drive::Error::Fenced { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Calls [`raise_drive_fences`] for some drives of a set, and returns those on which it succeeded.
+pub(crate) async fn raise_all_fences(
+    set: &ErasureSet,
+    drives: DriveMask,
+    epoch: Epoch,
+) -> DriveMask {
+    let raise = |drive_index: usize| async move {
+        let drive = set.drives.get(drive_index)?;
+        raise_drive_fences(drive.as_ref(), epoch).await.ok()?;
+        Some(drive_index)
+    };
+    let raised = join_all(drives.iter().map(raise)).await;
+    raised.into_iter().flatten().collect()
 }
 
 /// Raises the fence of each held slot on enough drives to deny earlier leaseholders a write quorum,

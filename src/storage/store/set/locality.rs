@@ -69,6 +69,11 @@ impl ErasureSet {
             .is_some_and(|local| local.len() < self.len())
     }
 
+    /// Returns whether a drive is known to be on another node.
+    pub(crate) fn is_remote(&self, drive_index: usize) -> bool {
+        self.local_drives.is_some() && !self.is_local(drive_index)
+    }
+
     /// Returns whether a drive is known to be on this node.
     pub(crate) fn is_local(&self, drive_index: usize) -> bool {
         self.local_drives

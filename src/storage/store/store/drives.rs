@@ -6,17 +6,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Drive, DriveRecord, Fence, InlineFrames, MetaWrite, RecordKey, RecordsRequest, Status,
-    VersionSelector,
+    Drive, DriveRecord, InlineFrames, MetaWrite, RecordKey, RecordsRequest, Status, VersionSelector,
 };
-use futures_util::future::{BoxFuture, join_all, try_join_all};
-use types::{BucketId, Epoch, ObjectKey, Slot};
+use futures_util::future::{BoxFuture, join_all};
+use types::{BucketId, Epoch, ObjectKey};
 
 use crate::commit::send_watermarks;
 use crate::error::Error;
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
-use crate::set::fences::{FENCE_CONCURRENCY, fence_request};
+use crate::set::fences::raise_drive_fences;
 use crate::store::Store;
 
 /// One drive's records of a key.
@@ -34,6 +33,23 @@ impl Store {
         self.sets.iter().map(|set| set.offline_count()).sum()
     }
 
+    /// Returns the number of drives that are offline or rebuilding.
+    pub fn non_voting_drive_count(&self) -> usize {
+        let sets = self.sets.iter();
+        sets.map(|set| set.len() - set.voting_drives().len()).sum()
+    }
+
+    /// Returns the ID of each erasure set: `pool << 16 | index in the pool`.
+    pub fn set_ids(&self) -> Vec<usize> {
+        self.sets.iter().map(|set| set.global_id).collect()
+    }
+
+    /// Like [`Self::set_ids`], without the sets of pools that cannot contain data.
+    pub fn used_set_ids(&self) -> Vec<usize> {
+        let used = self.pools.sets_in_use(&self.sets);
+        used.iter().map(|set| set.global_id).collect()
+    }
+
     /// Makes listings fail instead of presuming an undecidable record, for `delay` after a set lost
     /// or regained its majority of online drives (decision 0053).
     pub fn delay_presumed_listings(&self, delay: Duration) {
@@ -44,10 +60,10 @@ impl Store {
 
     /// Stores a small value on the drives for use after a restart. Returns whether any drive
     /// stored it. The others keep an older value.
-    pub fn save_checkpoint(&self, name: &'static str, value: Vec<u8>) -> BoxFuture<'_, bool> {
+    pub fn save_checkpoint<'a>(&'a self, name: &'a str, value: Vec<u8>) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             let write = MetaWrite {
-                key: Bytes::from_static(name.as_bytes()),
+                key: Bytes::copy_from_slice(name.as_bytes()),
                 value: Some(value.into()),
             };
             // The remaining space of a full drive is reserved for essential data.
@@ -63,11 +79,13 @@ impl Store {
     }
 
     /// Returns the checkpoint with this name from every local drive that has one.
-    pub fn load_checkpoint_copies(&self, name: &'static str) -> BoxFuture<'_, Vec<Bytes>> {
+    pub fn load_checkpoint_copies<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Vec<Bytes>> {
         Box::pin(async move {
             let mut values = Vec::new();
             for drive in self.sets.iter().flat_map(|set| &set.drives) {
-                let found = drive.meta_scan(Bytes::from_static(name.as_bytes())).await;
+                let found = drive
+                    .meta_scan(Bytes::copy_from_slice(name.as_bytes()))
+                    .await;
                 let first = found.ok().and_then(|found| found.into_iter().next());
                 values.extend(first.map(|(_, value)| value));
             }
@@ -108,20 +126,7 @@ impl Store {
         drive: &'a dyn Drive,
         membership: Epoch,
     ) -> BoxFuture<'a, Result<(), drive::Error>> {
-        Box::pin(async move {
-            let slots: Vec<Slot> = (0..Slot::COUNT).map(Slot::new).collect();
-            for batch in slots.chunks(FENCE_CONCURRENCY) {
-                let fence = |slot: &Slot| Fence {
-                    slot: *slot,
-                    epoch: membership,
-                };
-                let raised = batch
-                    .iter()
-                    .map(|slot| drive.read_records(fence_request(fence(slot))));
-                try_join_all(raised).await?;
-            }
-            Ok(())
-        })
+        Box::pin(raise_drive_fences(drive, membership))
     }
 
     /// Returns the highest log position that a drive is known to have reached. A drive that returns

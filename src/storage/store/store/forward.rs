@@ -13,6 +13,8 @@ use types::{BucketId, SequenceNumber, Slot};
 
 use crate::error::{Cause, Error};
 use crate::heal::damage::resolve_damage;
+use crate::heal::forward::serve_heal;
+use crate::heal::rebuild::repair_queue;
 use crate::heal::{HealMode, heal, heal_and_report};
 use crate::multipart::SetUploads;
 use crate::protocol::UNEXPECTED_MESSAGE;
@@ -168,13 +170,7 @@ impl ErasureSet {
                 resolve_damage(self, &loc, resolution).await?;
                 ForwardedResponse::Done
             }
-            KeyOp::Heal(depth) => {
-                let report = heal(self, record_key, loc.slot, *depth, HealMode::Repair).await?;
-                if !report.clean {
-                    self.heal_queue.request_scan();
-                }
-                ForwardedResponse::HealReport(report)
-            }
+            KeyOp::Heal(request) => serve_heal(self, record_key, loc.slot, *request).await?,
         })
     }
 }
@@ -265,9 +261,12 @@ impl Store {
             Some(ForwardedRequest::ListUnhealedKeys(start)) => Ok(ForwardedResponse::UnhealedKeys(
                 self.healer().local_unhealed_keys(&start),
             )),
-            Some(ForwardedRequest::GetScanCoverage) => Ok(ForwardedResponse::ScanCoverage(
-                self.healer().coverage_for_peers(),
-            )),
+            Some(ForwardedRequest::RepairQueue(set)) => match self.set_by_id(set) {
+                Ok(set) => Ok(ForwardedResponse::QueueCoverage(
+                    Box::pin(repair_queue(set, &self.queue)).await,
+                )),
+                Err(error) => Err(error),
+            },
             Some(ForwardedRequest::GetQueueStats) => {
                 Ok(ForwardedResponse::QueueStats(self.queue.stats()))
             }

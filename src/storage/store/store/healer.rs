@@ -4,22 +4,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{KeySpace, RecordKey, Status};
+use drive::{KeySpace, RecordKey};
 use futures_util::future::BoxFuture;
 use proto::Convert;
 use quorum::DriveMask;
-use types::{BucketId, ObjectKey, Slot};
+use types::{BucketId, ObjectKey};
 
 use crate::error::{Cause, Error};
 use crate::heal::HealMode;
-use crate::heal::coverage::fully_covered;
 use crate::heal::damage::damaged_versions;
 use crate::heal::forward::{heal_on_leaseholder, heal_tracked};
+use crate::heal::rebuild::{Rebuild, local_rebuilding_drives, verified_drives};
 use crate::heal::scan::HealScan;
+use crate::heal::scrub::Scrub;
 use crate::protocol::codec::decode_response;
-use crate::protocol::heal::{
-    DamagedVersion, DriveCoverage, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
-};
+use crate::protocol::heal::{DamagedVersion, HealDepth, KeyHealReport, Resolution, VerifiedDrive};
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::record::location::locate_record;
 use crate::set::ErasureSet;
@@ -42,7 +41,7 @@ type KeyPage = Vec<(BucketId, ObjectKey)>;
 /// The heal operations of a store. Created by [`Store::healer`].
 #[derive(Clone, Copy)]
 pub struct Healer<'a> {
-    pub(super) store: &'a Store,
+    pub(crate) store: &'a Store,
 }
 
 impl<'a> Healer<'a> {
@@ -180,7 +179,7 @@ impl<'a> Healer<'a> {
 
     /// Returns whether a heal scan is needed, and clears explicit requests for one.
     ///
-    /// A scan is also needed after a lease grant and for as long as a drive is rebuilding.
+    /// A scan is also needed after a lease grant or a drive admission.
     pub fn take_scan_due(self) -> bool {
         let due = self
             .store
@@ -188,80 +187,65 @@ impl<'a> Healer<'a> {
             .iter()
             .filter(|set| set.heal_queue.take_scan_request());
         let used = self.store.pools.sets_in_use(&self.store.sets);
-        let due = due.count() > 0 || used.iter().any(|set| set.leaseholder.is_heal_scan_due());
-        let mut drives = self.store.sets.iter().flat_map(|set| &set.drives);
-        due || drives.any(|drive| drive.status() == Status::Rebuilding)
+        due.count() > 0 || used.iter().any(|set| set.leaseholder.is_heal_scan_due())
     }
 
-    /// Creates a scan that heals every key in the slots that this process holds.
+    /// Creates a scan that compares every key in the slots that this process holds.
     ///
-    /// With [`HealDepth::Shards`] it is a scrub. It resumes from the `position` of an earlier scan,
-    /// if one is given.
-    pub fn scan(self, depth: HealDepth, position: Option<&[u8]>) -> HealScan {
-        let used = self.store.pools.sets_in_use(&self.store.sets);
+    /// A scan that resumes from the `position` of an earlier one repairs keys, but is never complete.
+    pub fn scan(self, position: Option<&[u8]>) -> HealScan {
+        let store = self.store;
+        let used = store.pools.sets_in_use(&store.sets);
         let needed = used.iter().map(|set| set.number).collect();
         HealScan::new(
-            self.store.deployment,
-            &self.store.sets,
+            store.deployment,
+            &store.sets,
             needed,
-            &self.store.scan_coverage,
-            &self.store.queue,
-            depth,
+            &store.queue,
             position,
         )
     }
 
-    /// Creates a scrub of `slots`, whichever nodes hold them. It resumes from the `position` of an
-    /// earlier scrub of the same slots, if one is given.
-    pub fn scrub(self, slots: Vec<Slot>, position: Option<&[u8]>) -> HealScan {
-        self.scan(HealDepth::Shards, position).with_slots(slots)
-    }
-
-    /// Creates a heal scan that omits the records that are known to be on all drives.
+    /// Like [`Self::scan`], but omits the records that are known to be on all drives, and the drives
+    /// that are being rebuilt.
     ///
-    /// It visits every key of a slot for which some drive has no heal watermark, for example
-    /// because it is rebuilding (decision 0063). A scan that resumes from a `position` repairs
-    /// keys, but is never complete.
+    /// It visits every key of a slot for which another drive has no heal watermark (decision 0063).
     pub fn scan_changes(self, position: Option<&[u8]>) -> HealScan {
-        self.scan(HealDepth::Records, position).changes_only()
+        self.scan(position).changes_only()
     }
 
-    /// Returns the valid local scan results, with global set IDs.
-    pub(crate) fn coverage_for_peers(self) -> Vec<DriveCoverage> {
-        let mut coverages = self.store.scan_coverage.valid(&self.store.sets);
-        for coverage in &mut coverages {
-            let set = self.store.sets.get(coverage.drive.set);
-            coverage.drive.set = set.map_or(usize::MAX, |set| set.global_id);
-        }
-        coverages
+    /// Creates a scrub of one of [`Store::set_ids`]. It resumes from the `position` of an earlier
+    /// scrub, if one is given.
+    pub fn scrub(self, set: usize, position: Option<&[u8]>) -> Option<Scrub> {
+        Some(Scrub::new(self.store.set_by_id(set).ok()?, position))
     }
 
-    /// Returns the drives that are up to date for all slots, according to the last heal scans of
-    /// all nodes.
-    ///
-    /// A rebuilding drive among them may count toward quorum (commit rule 10, drive admission).
-    /// Nodes that do not respond contribute no slots.
-    pub fn verified_drives(self) -> BoxFuture<'a, Vec<VerifiedDrive>> {
-        Box::pin(async move {
-            let mut coverages = self.store.scan_coverage.valid(&self.store.sets);
-            for response in self
-                .store
-                .services
-                .transport
-                .broadcast(ForwardedRequest::GetScanCoverage.to_proto())
-                .await
-            {
-                let response = response.ok().map(decode_response);
-                if let Some(Ok(ForwardedResponse::ScanCoverage(remote))) = response {
-                    let localize = |mut coverage: DriveCoverage| {
-                        coverage.drive.set = self.store.local_set_index(coverage.drive.set)?;
-                        Some(coverage)
-                    };
-                    coverages.extend(remote.into_iter().filter_map(localize));
-                }
-            }
-            fully_covered(coverages)
+    /// Returns the number of offline drives in one of [`Store::set_ids`].
+    pub fn offline_drives_in(self, set: usize) -> usize {
+        self.store
+            .set_by_id(set)
+            .map_or(0, |set| set.offline_count())
+    }
+
+    /// Returns whether this node has a drive in the set whose rebuild is not complete.
+    pub fn needs_rebuild(self, set: usize) -> bool {
+        self.store.set_by_id(set).is_ok_and(|set| {
+            local_rebuilding_drives(set).any(|(drive_index, _)| !set.is_rebuilt(drive_index))
         })
+    }
+
+    /// Creates the rebuild of this node's rebuilding drives in one of [`Store::set_ids`]. It resumes
+    /// from the `position` of an earlier rebuild, if one is given.
+    pub fn rebuild(self, set: usize, position: Option<&[u8]>) -> Option<Rebuild> {
+        let set = self.store.set_by_id(set).ok()?;
+        Some(Rebuild::new(set, &self.store.queue, position))
+    }
+
+    /// Returns this node's drives whose rebuild is complete. They may count toward quorum (commit
+    /// rule 10, drive admission).
+    pub fn verified_drives(self) -> Vec<VerifiedDrive> {
+        let sets = self.store.sets.iter();
+        sets.flat_map(|set| verified_drives(set)).collect()
     }
 
     /// Returns the next keys that heal could not repair, on any live node. Empty at the end.

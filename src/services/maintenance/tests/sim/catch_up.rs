@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use store::{HealDepth, INLINE_MAX, Preconditions, PutParams, Versioning};
+use store::{INLINE_MAX, Preconditions, PutParams, Versioning};
 use tokio::time::{sleep, timeout};
 use types::{Geometry, StorageClass};
 
@@ -192,18 +192,14 @@ async fn wait_until_healed(world: &World, keys: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that the scrubs of all nodes find no damage, and together read each record once.
+/// Checks that a scrub finds no damage, and reads each record once.
 async fn check_scrub(world: &World, keys: usize) -> Result<(), String> {
     let before = scanned_records(world);
-    for services in world.serving() {
-        let mut scan = services.store.healer().scan(HealDepth::Shards, None);
-        while scan.step().await {}
-        if !scan.stats().is_healed() {
-            return Err(format!(
-                "reported healed, but a scrub found {:?}",
-                scan.stats()
-            ));
-        }
+    let serving = world.serving();
+    let services = serving.first().ok_or("no node is serving")?;
+    let stats = services.store.healer().scrub_all().await;
+    if !stats.is_healed() {
+        return Err(format!("reported healed, but a scrub found {stats:?}"));
     }
     // A drive may still have the records that the last writes superseded.
     let scanned = scanned_records(world) - before;
@@ -211,6 +207,6 @@ async fn check_scrub(world: &World, keys: usize) -> Result<(), String> {
     if (stored..=stored + NODES * MISSED_WRITES).contains(&scanned) {
         Ok(())
     } else {
-        Err(format!("the scrubs read {scanned} of {stored} records"))
+        Err(format!("the scrub read {scanned} of {stored} records"))
     }
 }

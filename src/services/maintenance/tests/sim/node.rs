@@ -364,9 +364,9 @@ impl Services {
         Some(())
     }
 
-    /// Lets a drive count toward quorum once the heal scans of all nodes report it up to date.
+    /// Lets a drive count toward quorum once its rebuild is complete.
     async fn activate_if_rebuilt(&self, bay: &DriveBay) {
-        let up_to_date = self.store.healer().verified_drives().await;
+        let up_to_date = self.store.healer().verified_drives();
         let drive = bay.drive();
         let rebuilt = store::VerifiedDrive {
             set: bay.set,

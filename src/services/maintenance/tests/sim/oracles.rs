@@ -261,13 +261,9 @@ async fn verify_drives(world: &World) -> Result<(), String> {
             }
         }
     }
-    for (node, services) in world.serving().iter().enumerate() {
-        let store = &services.store;
-        let scrub = async || {
-            let mut scan = store.healer().scan(HealDepth::Shards, None);
-            while scan.step().await {}
-            scan.stats()
-        };
+    // One node's scrub covers all slots.
+    if let Some(services) = world.serving().first() {
+        let scrub = || services.store.healer().scrub_all();
         let mut scan_stats = scrub().await;
         for _ in 0..SCRUBS_MAX {
             // Only corruption that was never read may be left for the scrub to repair.
@@ -280,7 +276,7 @@ async fn verify_drives(world: &World) -> Result<(), String> {
         }
         if !scan_stats.is_healed() {
             return Err(format!(
-                "reported healed, but the scrub of node {node} found {scan_stats:?}"
+                "reported healed, but the scrub found {scan_stats:?}"
             ));
         }
     }

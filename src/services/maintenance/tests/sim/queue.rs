@@ -13,8 +13,8 @@ use drive::{Drive, Fault, MemoryDrive, QueueEntryId};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use store::{
-    BacklogLimit, Change, DeliveryLimits, DeliveryOutcome, HealDepth, NewEntry, QueueConsumer,
-    QueueRules, QueuedEntry, Store, TargetId, WhenFull,
+    BacklogLimit, Change, DeliveryLimits, DeliveryOutcome, NewEntry, QueueConsumer, QueueRules,
+    QueuedEntry, Store, TargetId, WhenFull,
 };
 use tokio::time::{sleep, timeout};
 use types::{BucketId, RecordKind, SequenceNumber};
@@ -206,7 +206,7 @@ async fn check_cleaned_up(world: &World) -> Result<(), String> {
         world.wait_until(|| world.is_fully_serving()).await;
         sleep(Duration::from_secs(10)).await;
         for services in world.serving() {
-            let mut scan = services.store.healer().scan(HealDepth::Records, None);
+            let mut scan = services.store.healer().scan(None);
             while scan.step().await {}
         }
         let owners = world

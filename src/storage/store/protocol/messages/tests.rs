@@ -9,7 +9,6 @@ use types::{Epoch, Geometry, ObjectKey, RecordKind, Slot};
 use super::*;
 use crate::error::Cause;
 use crate::protocol::codec::{decode_response, encode_response};
-use crate::protocol::heal::VerifiedDrive;
 use crate::protocol::preconditions::EtagPattern;
 use crate::protocol::write::Part;
 use crate::record::metadata::{Checksum, ChecksumKind};
@@ -213,7 +212,11 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
             VersionSelector::Exact(created_seq, seq)
         )),
         Just(KeyOp::ReadHistory),
-        Just(KeyOp::Heal(HealDepth::Shards)),
+        Just(KeyOp::Heal(HealRequest {
+            depth: HealDepth::Shards,
+            membership: Epoch::new(3, 4),
+            is_resumed: true
+        })),
         Just(KeyOp::HealDryRun(HealDepth::Records)),
     ]
 }
@@ -256,11 +259,6 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
         clean: true,
     };
     let slots: SlotMask = [Slot::new(0), Slot::new(1023)].into_iter().collect();
-    let position = VerifiedDrive {
-        set: 1,
-        drive_index: 2,
-        membership_epoch: Epoch::new(3, 4),
-    };
     let version = Some(VersionId::Null);
     let marker = true;
     let outcome = prop_oneof![
@@ -275,8 +273,10 @@ fn arb_result() -> impl Strategy<Value = ForwardResult> {
         headers.prop_map(ForwardedResponse::History),
         Just(ForwardedResponse::HealReport(report)),
         Just(ForwardedResponse::Drained(slots)),
-        Just(ForwardedResponse::ScanCoverage(vec![DriveCoverage {
-            drive: position,
+        Just(ForwardedResponse::HealRunning),
+        Just(ForwardedResponse::QueueCoverage(vec![DriveCoverage {
+            drive_index: 2,
+            membership: Epoch::new(3, 4),
             slots
         }])),
     ];

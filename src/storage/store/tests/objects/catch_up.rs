@@ -91,17 +91,21 @@ async fn drive_that_lost_writes_or_records_is_compared_from_its_own_watermarks()
 }
 
 #[tokio::test(start_paused = true)]
-async fn rebuild_reads_everything_and_leaves_tombstones_to_next_scan() {
+async fn rebuild_makes_no_scan_read_everything_and_leaves_tombstones_to_the_next() {
     let fixture = Fixture::new(2, 2);
     let store = filled_store(&fixture).await;
     delete(&store, "old0").await.unwrap();
     quiesce().await;
     let store = fixture.store(2);
+    fixture.drives[1].wipe();
     fixture.drives[1].inject_fault(Fault::Rebuilding);
-    let rebuild = scan_changes(&store).await;
-    assert_eq!((rebuild.keys, rebuild.collected_tombstones), (OLD_KEYS, 0));
+    let during = scan_changes(&store).await;
+    assert_eq!((during.keys, during.collected_tombstones), (1, 0));
+    assert!(!during.is_healed());
+    assert_eq!(store.healer().rebuild_all().await.len(), 1);
     fixture.drives[1].clear_fault(Fault::Rebuilding);
-    assert_eq!(scan_changes(&store).await.collected_tombstones, 1);
+    let after = scan_changes(&store).await;
+    assert_eq!((after.keys, after.collected_tombstones), (1, 1));
     assert_eq!(scan_changes(&store).await.keys, 0);
 }
 
@@ -154,7 +158,7 @@ async fn upload_completed_behind_running_scan_stays_above_watermark() {
     for number in 0..NEW_KEYS {
         put(&store, &format!("new{number}"), b"").await;
     }
-    let mut scan = store.healer().scan(HealDepth::Records, None);
+    let mut scan = store.healer().scan(None);
     assert!(scan.step().await);
     complete(&store, "a", upload, vec![missed]).await.unwrap();
     quiesce().await;

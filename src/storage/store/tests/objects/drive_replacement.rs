@@ -14,7 +14,7 @@ use drive::{
 };
 use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
-use store::{HealDepth, VerifiedDrive};
+use store::VerifiedDrive;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use types::Epoch;
@@ -171,7 +171,12 @@ impl Scenario {
         }
         sleep(random_delay(rng, 20)).await;
         if !next_random(rng).is_multiple_of(4) {
-            let rebuilt = async { while !self.rebuild(leaseholder).await {} };
+            let rebuilt = async {
+                while !self.rebuild(leaseholder).await {
+                    // A round ends without any request if the leaseholder cannot reach the drive.
+                    sleep(Duration::from_millis(1)).await;
+                }
+            };
             // An unfinished rebuild is left to the last leaseholder.
             let _ = timeout(REBUILD_TIMEOUT, rebuilt).await;
         }
@@ -198,16 +203,19 @@ impl Scenario {
         }
     }
 
-    /// Runs one heal scan. Returns whether that finished the rebuild.
+    /// Runs one round of the rebuild. Returns whether that finished it.
     async fn rebuild(&self, leaseholder: &Process) -> bool {
         let drive = VerifiedDrive {
             set: 0,
             drive_index: usize::from(self.schedule.replaced_drive),
             membership_epoch: Epoch::new(0, self.cluster_state.lock().membership),
         };
-        let mut scan = leaseholder.store.healer().scan(HealDepth::Records, None);
-        while scan.step().await {}
-        let verified = scan.verified_drives().contains(&drive);
+        let verified = leaseholder
+            .store
+            .healer()
+            .rebuild_all()
+            .await
+            .contains(&drive);
         if verified {
             self.replacement
                 .set_rebuild_state(RebuildState::InSync)

@@ -17,8 +17,12 @@ use crate::uploads::{abort, complete, create, part};
 
 const SIZES: [usize; 4] = [0, 4 << 10, 200 << 10, (2 << 20) + 5];
 
+/// Runs a scrub, or a heal scan of all records.
 pub(crate) async fn run_scan(store: &Store, depth: HealDepth) -> ScanStats {
-    let mut scan = store.healer().scan(depth, None);
+    if depth == HealDepth::Shards {
+        return store.healer().scrub_all().await;
+    }
+    let mut scan = store.healer().scan(None);
     while scan.step().await {}
     scan.stats()
 }
@@ -129,13 +133,10 @@ async fn wiped_drive_is_rebuilt() {
     check(&store).await;
 }
 
+/// Runs one round of a rebuild, and returns the drives that it completed.
 pub(crate) async fn verified_drives(store: &Store) -> Vec<usize> {
-    let mut scan = store.healer().scan(HealDepth::Records, None);
-    while scan.step().await {}
-    scan.verified_drives()
-        .iter()
-        .map(|drive| drive.drive_index)
-        .collect()
+    let verified = store.healer().rebuild_all().await;
+    verified.iter().map(|drive| drive.drive_index).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,7 +171,7 @@ async fn rebuild_needs_exactly_a_read_quorum() {
     let fixture = Fixture::new(2, 2);
     let store = filled_with_rebuilding_drive(&fixture).await;
     fixture.drives[3].inject_fault(Fault::Offline);
-    assert_eq!(verified_drives(&store).await, [0, 1, 2]);
+    assert_eq!(verified_drives(&store).await, [1]);
     fixture.drives[2].inject_fault(Fault::Offline);
     assert!(verified_drives(&store).await.is_empty(), "one vote");
     fixture.drives[2].clear_fault(Fault::Offline);
@@ -225,9 +226,9 @@ async fn unavailable_object_blocks_rebuild() {
         fixture.drives[1].wipe();
         fixture.drives[1].inject_fault(Fault::Rebuilding);
         fixture.drives[3].inject_fault(Fault::Offline);
-        assert_eq!(verified_drives(&store).await, [2], "one shard of two");
+        assert!(verified_drives(&store).await.is_empty(), "one shard of two");
         fixture.drives[3].clear_fault(Fault::Offline);
-        assert_eq!(verified_drives(&store).await, [0, 1, 2, 3]);
+        assert_eq!(verified_drives(&store).await, [1]);
     }
 }
 
@@ -644,31 +645,6 @@ async fn lost_versions_are_reported_and_retained() {
         assert_eq!(get(&store, &name).await, Ok(content(size, 1)));
     }
     assert_eq!(run_scan(&store, HealDepth::Shards).await.repaired, 4);
-}
-
-#[tokio::test(start_paused = true)]
-async fn scrub_resumes_from_position() {
-    let fixture = Fixture::new(2, 2);
-    let store = fixture.store(1);
-    for number in 0..100 {
-        put(&store, &format!("{number}"), b"x").await;
-    }
-    let mut position = Vec::new();
-    let mut seen = 0;
-    let mut steps = 0;
-    loop {
-        let mut scan = store.healer().scan(HealDepth::Shards, Some(&position));
-        let more = scan.step().await;
-        seen += scan.stats().keys;
-        steps += 1;
-        assert!(!scan.stats().is_healed(), "a partial scan proves nothing");
-        if !more {
-            break;
-        }
-        position = scan.position();
-    }
-    assert_eq!(seen, 100);
-    assert!(steps > 5);
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,18 +18,17 @@ pub(crate) fn replace(drives: &[MemoryDrive]) {
     }
 }
 
-/// Runs a heal scan on a new process. Also returns the number of verified drives.
+/// Runs a rebuild and a heal scan on a new process. Also returns the number of drives that are
+/// online and complete.
 pub(crate) async fn scan_after_restart(
     fixture: &Fixture,
     epoch: u64,
 ) -> (Arc<Store>, ScanStats, usize) {
     let store = fixture.store(epoch);
-    let mut scan = store.healer().scan(HealDepth::Records, None);
-    while scan.step().await {}
-    let stats = scan.stats();
-    let verified = scan.verified_drives().len();
-    drop(scan);
-    (store, stats, verified)
+    let rebuilt = store.healer().rebuild_all().await.len();
+    let stats = run_scan(&store, HealDepth::Records).await;
+    let voting = fixture.drives.len() - store.non_voting_drive_count();
+    (store, stats, voting + rebuilt)
 }
 
 /// Copies the key's newest record and inline frames from `from` to `to`, under a later sequence

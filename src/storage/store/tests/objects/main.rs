@@ -33,6 +33,7 @@ mod object_lock;
 mod pools;
 mod queue;
 mod races;
+mod rebuild;
 mod reencode;
 mod relocation;
 mod reversed_relocation;

@@ -17,16 +17,16 @@ use crate::fixture::{
     get_version, key, list_keys, list_request, put, put_if_absent, put_params, quiesce, record_id,
     slot_of, try_put,
 };
-use crate::heal_scan::{run_scan, verified_drives};
+use crate::heal_scan::run_scan;
 use crate::network::{Network, RequestOutcome};
 use crate::uploads::{abort, complete, create, part, parts, try_part, upload};
 
-const NODES: usize = 3;
+pub(crate) const NODES: usize = 3;
 /// Keys that cover the slots of every node.
 pub(crate) const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
 
 pub(crate) struct Nodes {
-    fixture: Fixture,
+    pub(crate) fixture: Fixture,
     pub(crate) network: Arc<Network>,
     pub(crate) stores: Vec<Arc<Store>>,
 }
@@ -67,12 +67,12 @@ impl Nodes {
     }
 
     /// Grants a slot to a node and notifies all nodes immediately.
-    fn grant(&self, slot: Slot, leaseholder: usize, epoch: u64) {
+    pub(crate) fn grant(&self, slot: Slot, leaseholder: usize, epoch: u64) {
         (0..NODES).for_each(|node| self.network.apply_grant(node, slot, leaseholder, epoch));
     }
 
     /// Returns the leaseholder of a key, and another node.
-    fn leaseholder_and_other(&self, name: &str) -> (&Arc<Store>, &Arc<Store>) {
+    pub(crate) fn leaseholder_and_other(&self, name: &str) -> (&Arc<Store>, &Arc<Store>) {
         let leaseholder = slot_of(name).index() % NODES;
         (
             &self.stores[leaseholder],
@@ -482,54 +482,23 @@ async fn bad_shard_is_healed_after_its_drive_returns() {
     }
 }
 
-/// A drive must not count toward quorum before the leaseholders of all slots have verified it.
 #[tokio::test(start_paused = true)]
-async fn rebuild_requires_heal_scans_of_all_nodes() {
+async fn heal_scans_of_all_nodes_heal_each_key_once() {
     let nodes = Nodes::new(2, 2);
     for name in NAMES {
         put(&nodes.stores[0], name, &content(9_000, 1)).await;
     }
     quiesce().await;
     nodes.fixture.drives[1].wipe();
-    nodes.fixture.drives[1].inject_fault(Fault::Rebuilding);
     let mut keys = 0;
     let mut repaired = 0;
     for store in &nodes.stores {
-        assert!(store.healer().verified_drives().await.is_empty());
         let stats = run_scan(store, HealDepth::Records).await;
         assert!(stats.complete && stats.unhealed == 0, "{stats:?}");
         keys += stats.keys;
         repaired += stats.repaired;
-        assert!(
-            verified_drives(store).await.is_empty(),
-            "one node covers a third"
-        );
     }
-    assert_eq!((keys, repaired), (8, 8), "each key is healed once");
-    let drive_indices = async |store: &Store| {
-        let verified = store.healer().verified_drives().await;
-        let drive_indices: Vec<usize> = verified.iter().map(|drive| drive.drive_index).collect();
-        drive_indices
-    };
-    for store in &nodes.stores {
-        assert_eq!(drive_indices(store).await, [0, 1, 2, 3]);
-    }
-    nodes.network.set_outcomes(|| RequestOutcome::ResponseLost);
-    assert!(drive_indices(&nodes.stores[0]).await.is_empty());
-    nodes.network.set_outcomes(|| RequestOutcome::Delivered);
-    nodes.fixture.drives[1].wipe();
-    assert_eq!(
-        drive_indices(&nodes.stores[0]).await,
-        [0, 2, 3],
-        "drive 1 was wiped again"
-    );
-    // A new admission invalidates the earlier results.
-    nodes
-        .stores
-        .iter()
-        .for_each(|store| store.admit_drive(0, 0, Epoch::new(0, 5)));
-    run_scan(&nodes.stores[0], HealDepth::Records).await;
-    assert!(drive_indices(&nodes.stores[1]).await.is_empty());
+    assert_eq!((keys, repaired), (8, 8));
 }
 
 #[tokio::test(start_paused = true)]

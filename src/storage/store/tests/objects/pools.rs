@@ -217,11 +217,9 @@ async fn every_pool_is_healed_and_scrubbed_and_its_drives_replaced() {
     }
     let found = run_scan(&store, HealDepth::Records).await;
     assert_eq!((found.repaired, found.unhealed), (40, 0));
-    let mut scan = store.healer().scan(HealDepth::Records, None);
-    while scan.step().await {}
-    let verified = scan.verified_drives();
+    let verified = store.healer().rebuild_all().await;
     let count_in = |set| verified.iter().filter(|drive| drive.set == set).count();
-    assert_eq!([count_in(0), count_in(1), count_in(2)], [4, 3, 3]);
+    assert_eq!([count_in(0), count_in(1), count_in(2)], [1, 1, 1]);
     pools
         .0
         .iter()

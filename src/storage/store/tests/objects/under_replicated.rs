@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use drive::Fault;
-use store::{HealDepth, Store};
+use store::Store;
 
 use crate::fixture::{Fixture, content, get, put, quiesce};
 use crate::uploads::{complete, create, part};
@@ -109,7 +109,7 @@ async fn version_healed_by_scan_is_no_longer_tracked() {
         "the queue entry is dropped"
     );
     fixture.drives[5].clear_fault(Fault::Offline);
-    let mut scan = store.healer().scan(HealDepth::Records, None);
+    let mut scan = store.healer().scan(None);
     while scan.step().await {}
     while store.healer().heal_next().await.is_some() {}
     assert!(!store.healer().has_under_replicated());

@@ -1,0 +1,159 @@
+//! Runs the rebuild of this node's drives in one erasure set. Sets are rebuilt in parallel.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use admin_types::jobs::JobKind;
+use store::{Rebuild, RebuildStep, Store};
+use support::Backoff;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::runner::checkpoint::{IndexPosition, LocalCheckpoint};
+use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
+use crate::stats::{MaintenanceStats, RebuildProgress};
+
+/// The limit of the backoff between short rounds. A long round is followed by a longer delay.
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// Rebuilds the drives of `set` whenever they need it, and signals the end of each round.
+pub(crate) async fn run(
+    runner: Arc<JobRunner>,
+    store: Arc<Store>,
+    stats: Arc<MaintenanceStats>,
+    set: usize,
+    rebuilt_tx: watch::Sender<()>,
+) {
+    let key = format!("jobs/rebuild/{set:08x}");
+    let create_job = async || {
+        let config = runner.config.current();
+        let checkpoint = LocalCheckpoint::<IndexPosition>::load(&store, &key).await;
+        RebuildJob {
+            store: &store,
+            stats: &stats,
+            set,
+            rebuilt_tx: &rebuilt_tx,
+            rebuild: None,
+            round_started: Instant::now(),
+            done_at_start: checkpoint.get().done,
+            checkpoint,
+            backoff: Backoff::new(config.poll_interval, RETRY_DELAY_MAX),
+            retry_delay_max: config.max_retry_delay,
+            retry_delay: None,
+            has_repeated: false,
+        }
+    };
+    loop {
+        while !store.healer().needs_rebuild(set) {
+            sleep(runner.config.current().poll_interval).await;
+        }
+        runner
+            .run_for_set(JobKind::Heal, set, create_job().await)
+            .await;
+        stats.set_rebuild_progress(set, None);
+    }
+}
+
+struct RebuildJob<'a> {
+    store: &'a Store,
+    stats: &'a MaintenanceStats,
+    set: usize,
+    rebuilt_tx: &'a watch::Sender<()>,
+    checkpoint: LocalCheckpoint<IndexPosition>,
+    /// `None` before the first step and after the last.
+    rebuild: Option<Rebuild>,
+    round_started: Instant,
+    /// The keys of this round that an earlier process has done.
+    done_at_start: u64,
+    backoff: Backoff,
+    retry_delay_max: Duration,
+    /// The delay before the next round, if the last step ended one.
+    retry_delay: Option<Duration>,
+    /// Whether the first round has ended.
+    has_repeated: bool,
+}
+
+impl RebuildJob<'_> {
+    /// Waits for the next round, unless the drives change first.
+    async fn wait_for_next_round(&mut self, delay: Duration, progress: &Progress) {
+        progress.set_waiting("the next attempt to rebuild the remaining keys");
+        let deadline = Instant::now() + delay;
+        let offline = self.store.healer().offline_drives_in(self.set);
+        while Instant::now() < deadline
+            && self.store.healer().offline_drives_in(self.set) >= offline
+            && !self.rebuild.as_ref().is_some_and(Rebuild::is_outdated)
+        {
+            sleep(delay.min(Duration::from_secs(1))).await;
+        }
+        self.round_started = Instant::now();
+        self.done_at_start = 0;
+        progress.set(0, Extent::SetKeys(self.set));
+    }
+}
+
+impl Job for RebuildJob<'_> {
+    async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
+        if let Some(delay) = self.retry_delay.take() {
+            self.wait_for_next_round(delay, progress).await;
+        }
+        let position = match &self.rebuild {
+            Some(rebuild) if !rebuild.is_outdated() => return Ok(()),
+            Some(rebuild) => Some(rebuild.position()),
+            None => {
+                progress.set(self.done_at_start, Extent::SetKeys(self.set));
+                self.checkpoint.get().position.clone()
+            }
+        };
+        self.rebuild = self.store.healer().rebuild(self.set, position.as_deref());
+        Ok(())
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
+        let is_needed = self.store.healer().needs_rebuild(self.set);
+        let Some(rebuild) = self.rebuild.as_mut().filter(|_| is_needed) else {
+            // The checkpoint stays, because an offline drive may return.
+            return Ok(Step::Exit);
+        };
+        let before = rebuild.stats();
+        let next = rebuild.step().await;
+        let after = rebuild.stats();
+        self.stats.record_scan_step(&before, &after);
+        progress.advance(after.keys - before.keys);
+        progress.record_errors(
+            after.failed - before.failed,
+            "a key could not be rebuilt, and will be tried again",
+        );
+        let elapsed = self.round_started.elapsed();
+        let current = RebuildProgress {
+            done: progress.done(),
+            resumed_at: self.done_at_start,
+            elapsed,
+        };
+        self.stats.set_rebuild_progress(self.set, Some(current));
+        if next == RebuildStep::Continue {
+            return Ok(Step::Continue);
+        }
+        self.rebuilt_tx.send_replace(());
+        if next == RebuildStep::Finished {
+            self.rebuild = None;
+            return Ok(Step::Exit);
+        }
+        let delay = self.backoff.next_delay();
+        // The first retry follows at once: it also compares the keys before a checkpoint.
+        let delay = if self.has_repeated {
+            delay.max(2 * elapsed)
+        } else {
+            delay
+        };
+        self.has_repeated = true;
+        self.retry_delay = Some(delay.min(self.retry_delay_max));
+        Ok(Step::PassFinished)
+    }
+
+    async fn checkpoint(&mut self, progress: &Progress) -> Result<(), JobError> {
+        let position = self.rebuild.as_ref().map(Rebuild::position);
+        self.checkpoint
+            .save(self.store, IndexPosition::new(position, progress))
+            .await
+    }
+}

@@ -1,0 +1,71 @@
+//! The scrub of one erasure set, which verifies every shard.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+
+use crate::heal::pass::{KeyPass, PassPosition, PassStep};
+use crate::heal::scan::ScanStats;
+use crate::protocol::heal::HealDepth;
+use crate::set::ErasureSet;
+
+/// An incremental scrub of one set. Each key is verified by its current leaseholder, which also
+/// tracks what it cannot repair.
+pub struct Scrub {
+    set: Arc<ErasureSet>,
+    pass: KeyPass,
+    stats: ScanStats,
+    /// Whether no key or drive has been skipped so far.
+    is_gapless: bool,
+}
+
+impl Scrub {
+    pub(crate) fn new(set: &Arc<ErasureSet>, position: Option<&[u8]>) -> Self {
+        let position = position.map(PassPosition::decode).unwrap_or_default();
+        Self {
+            set: Arc::clone(set),
+            is_gapless: position.visited().is_none(),
+            pass: KeyPass::new(set, HealDepth::Shards, position),
+            stats: ScanStats::default(),
+        }
+    }
+
+    /// Returns the statistics since this value was created.
+    pub fn stats(&self) -> ScanStats {
+        self.stats
+    }
+
+    /// Returns an opaque position from which any node can continue.
+    pub fn position(&self) -> Vec<u8> {
+        self.pass.position().encode()
+    }
+
+    /// Reads a part of the index, or verifies some keys. Returns `false` at the end.
+    pub fn step(&mut self) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let set = &self.set;
+            match self.pass.step().await {
+                PassStep::Reading => {}
+                PassStep::BatchRead(batch) => {
+                    self.is_gapless &= batch.fully_scanned.len() == set.len();
+                }
+                PassStep::Healed(results) => {
+                    for (key, report) in results {
+                        self.stats.keys += 1;
+                        self.stats.add_result(set, &key.record_key, &report);
+                        if report.is_err() && !set.leaseholder.holds(key.slot) {
+                            // The queue retries until the leaseholder responds.
+                            set.heal_queue
+                                .push(&key.record_key, key.slot, HealDepth::Shards);
+                        }
+                    }
+                }
+                PassStep::Finished => {
+                    self.stats.complete = self.is_gapless;
+                    return false;
+                }
+            }
+            true
+        })
+    }
+}
