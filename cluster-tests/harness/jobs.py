@@ -25,16 +25,19 @@ class Job:
     def control(self, action, **fields):
         admin_request(self.server, "POST", "jobs", json.dumps({"action": action, "job": self.kind, **fields}).encode())
 
-    def status(self):
-        """Returns the job that has come furthest, with its node and that node's counters."""
-        jobs = [
+    def list(self):
+        """Returns the jobs of all nodes, each with its node and that node's counters."""
+        return [
             {**job, **group["counters"], "node": node}
             for node, groups in admin_request(self.server, "GET", "jobs")["nodes"].items()
             for group in groups
             for job in group["jobs"]
             if group["kind"] == self.kind
         ]
-        return max(jobs, key=lambda job: (job["hasWork"], job["done"]))
+
+    def status(self):
+        """Returns the job that has come furthest."""
+        return max(self.list(), key=lambda job: (job["hasWork"], job["done"]))
 
     def pause_midway(self, nodes):
         """Lets the paused job take a few steps, and returns its status after its checkpoint."""

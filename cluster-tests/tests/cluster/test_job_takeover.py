@@ -8,6 +8,7 @@ import pytest
 from harness import wait_until
 from harness.admin_api import admin_request
 from harness.cluster.lab import Lab
+from harness.healing import wipe_drive
 from harness.jobs import ITEMS, JOB_SECONDS, Job, create_items
 from harness.lifecycle import PAST, put_rules, rule
 from harness.s3 import list_keys
@@ -35,31 +36,52 @@ def test_lifecycle_scan_continues_on_another_node():
 
 
 @pytest.mark.slow
-def test_scrub_verifies_the_keys_whose_leases_move_during_it():
+def test_scrub_continues_on_another_node_when_the_leases_move():
     with Lab(nodes=3, drives=1) as lab:
-        for node in lab.nodes:
-            node.variables |= SCRUB_ENV
-        node = lab.start().nodes[0]
+        first = lab.start().nodes[0]
         lab.wait_healed()
-        create_items(node.client().put_object, node.bucket())
-        job = Job(node, "scrub")
+        create_items(first.client().put_object, first.bucket())
+        job = Job(first, "scrub")
+        job.control("pause")
+        for node in lab.nodes:
+            node.stop()
+            node.variables |= SCRUB_ENV
+        lab.start()
+        lab.wait_healed()
+        status = job.pause_midway(lab.nodes)
+
+        admin_request(first, "POST", "node/drain", query=f"node={quote(status['node'])}")
+        wait_until("another node has the scrub", lambda: job.status()["node"] != status["node"], JOB_SECONDS)
+        job.resume_from(status["done"])
 
         def passes():
-            return [int(keys) for keys in re.findall(r"scrub finished.*?record_keys\W+(\d+)", node.log.read_text())]
+            logs = "".join(node.log.read_text() for node in lab.nodes)
+            return [int(keys) for keys in re.findall(r"scrub finished.*?record_keys\W+(\d+)", logs)]
 
-        job.control("speed", percent=100)
-        count = len(passes())
-        wait_until("a whole scrub runs", lambda: len(passes()) > count + 1, JOB_SECONDS)
+        wait_until("the scrub ends", passes, JOB_SECONDS)
+        assert passes()[0] == ITEMS - status["done"]
+
+
+def test_rebuild_runs_on_the_node_of_its_drive_and_survives_the_loss_of_a_leaseholder():
+    with Lab(nodes=4, drives=2) as lab:
+        first, second, *_ = lab.start().nodes
+        lab.wait_healed()
+        create_items(first.client().put_object, first.bucket(), Body=b"data")
+        job = Job(first, "heal")
         job.control("pause")
-        wait_until("a scrub pauses", lambda: "has work, but is paused" in node.log.read_text(), JOB_SECONDS)
-        before = passes()
-
-        admin_request(node, "POST", "node/drain", query=f"node={quote(node.address)}")
-        wait_until(
-            "the leases have moved",
-            lambda: admin_request(node, "GET", "update/status")["rollout"]["state"] == "done",
-            JOB_SECONDS,
-        )
+        first.stop()
+        wipe_drive(first.drives[0])
+        first.start()
+        job.control("speed", percent=5)
         job.control("resume")
-        wait_until("the scrub ends", lambda: len(passes()) > len(before), JOB_SECONDS)
-        assert passes()[len(before)] == before[-1] > 0
+
+        def rebuild():
+            return next((status for status in job.list() if status["target"] == "pool 0, set 0"), {"done": 0})
+
+        wait_until("the rebuild has an estimate", lambda: rebuild()["done"] and rebuild()["etaSeconds"], JOB_SECONDS)
+        assert rebuild()["node"] == first.address and rebuild()["done"] < ITEMS
+        second.kill()
+        job.control("speed", percent=100)
+        wait_until("the drive counts", lambda: "rebuild complete" in first.log.read_text(), JOB_SECONDS)
+        second.start()
+        lab.wait_healed()
