@@ -154,7 +154,8 @@ impl ErasureSet {
         Ok(without_exposure(allowed, headers))
     }
 
-    /// Returns whether this process is the key's leaseholder, and cannot rule out queue entries.
+    /// Returns whether this process is the key's leaseholder, and cannot rule out queue entries or
+    /// dead letters.
     fn may_have_entries(&self, loc: &KeyLocation, target: TargetId) -> bool {
         if !self.leaseholder.holds(loc.slot) {
             return false;
@@ -162,7 +163,10 @@ impl ErasureSet {
         let located = locate_record(self.deployment, &loc.record_key);
         let state = self.backlog.state.lock();
         !state.is_loaded(loc.slot, self.number)
-            || located.is_none_or(|(_, _, location)| state.has_more_than(0, target, &location))
+            || located.is_none_or(|(_, _, location)| {
+                state.has_more_than(0, target, &location)
+                    || state.has_dead_letter(target, &location)
+            })
     }
 
     /// Returns a version's metadata, or `None` if it is corrupt or has just been replaced. Such a

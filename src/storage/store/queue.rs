@@ -146,6 +146,11 @@ impl DurableQueue {
             oldest: backlogs()
                 .filter_map(|backlog| backlog.oldest_change())
                 .min(),
+            dead_letters: targets
+                .iter()
+                .filter_map(|target| Some((*target, state.targets.get(target)?.dead_letters.len())))
+                .filter(|(_, count)| *count > 0)
+                .collect(),
         }
     }
 

@@ -207,6 +207,7 @@ fn outcomes(batch: &str) -> String {
         DeliveryOutcome::Unavailable(_) => "pause",
         DeliveryOutcome::Retry(_) => "retry",
         DeliveryOutcome::Refused(_) => "refuse",
+        DeliveryOutcome::Deferred { .. } => "defer",
         DeliveryOutcome::Rejected(_) => "drop",
     };
     let words = || batch.split(' ');

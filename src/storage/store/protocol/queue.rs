@@ -188,6 +188,8 @@ pub struct QueuedEntry {
     pub queued_at: Timestamp,
     /// How often its delivery ended in [`DeliveryOutcome::Retry`] under the current lease.
     pub attempts: u32,
+    /// Whether it is a dead letter. Later changes of its key may then have been delivered.
+    pub is_dead_letter: bool,
     /// The content of [`NewEntry::payload`].
     pub payload: Bytes,
 }
@@ -204,6 +206,14 @@ pub enum DeliveryOutcome {
     /// Like `Retry`, but the target objects to this particular entry. If that repeats, the entry
     /// becomes a dead letter.
     Refused(String),
+    /// The entry becomes or stays a dead letter, without further attempts before that.
+    Deferred {
+        /// Why it failed.
+        reason: String,
+        /// Identifies what its delivery achieves. The entry replaces the earlier dead letters of
+        /// its key that have the same subject.
+        subject: u64,
+    },
     /// The entry can never be delivered. It is removed.
     Rejected(String),
 }
@@ -228,16 +238,29 @@ pub trait QueueConsumer: Send + Sync + 'static {
         0
     }
 
+    /// Returns whether the queue delivers dead letters again without an operator's action: after
+    /// an hour, doubling to a day, and after a change of the leaseholder or consumer.
+    fn retries_dead_letters(&self) -> bool {
+        false
+    }
+
     /// Delivers entries and returns their outcomes in the same order. An entry without one is
     /// retried.
     ///
     /// All entries in flight have different keys. The queue sets no deadline.
     fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>>;
 
-    /// Reports that committed changes have no entry because of [`WhenFull::Drop`]. The call is
-    /// repeated, on another node if necessary, until it returns `true`.
+    /// Reports that committed changes have no entry, because of [`WhenFull::Drop`] or because the
+    /// drives have lost it. The call is repeated, on another node if necessary, until it returns
+    /// `true`.
     fn handle_overflow(&self) -> BoxFuture<'_, bool> {
         Box::pin(ready(true))
+    }
+
+    /// Reports that a deferred entry does not fit among the dead letters. It is removed if this
+    /// returns `true`, and otherwise stays pending.
+    fn give_up<'a>(&'a self, _entry: &'a QueuedEntry) -> BoxFuture<'a, bool> {
+        Box::pin(ready(false))
     }
 }
 
@@ -315,6 +338,8 @@ pub struct QueueProgress {
     pub pending: u64,
     /// No pending entry or unreported overflow is older than this. `None` if there is none.
     pub oldest: Option<Timestamp>,
+    /// The targets that have dead letters, and their number.
+    pub dead_letters: Vec<(TargetId, u64)>,
 }
 
 /// The backlog of a target, and its counters since the process started.

@@ -1,4 +1,4 @@
-//! Turns refused entries into dead letters, and back (rule Q7).
+//! Turns refused and deferred entries into dead letters, and back (rules Q7 and Q8).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use drive::{QueueEntry, QueueEntryId, QueueEntryKind, QueueWrite};
 use quorum::DriveMask;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use types::{Epoch, SequenceNumber};
 
 use crate::encoding::digest::md5_of;
@@ -17,8 +17,65 @@ use crate::queue::drives::{BODIES_PER_REQUEST, DRIVE_TIMEOUT, write_entries};
 
 /// The minimum time between two rounds, each of which logs one line per target.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
+/// The targets that defer entries share this many times the limit of one.
+const SHARED_FACTOR: u64 = 10;
+/// A target may exceed that shared room while it has less than this fraction (1/N) of its limit.
+const SMALL_TARGET_DIVISOR: u64 = 100;
+
+/// Why a deferred entry did not become a dead letter.
+pub(super) enum DeferError {
+    /// The target has no room for it.
+    Full,
+    /// Too few drives stored it, or the lease has ended.
+    NotStored,
+}
+
+/// Returns whether a target that has `own` of a node's `total` dead letters may defer another entry.
+fn has_room(own: u64, total: u64, limit: u64) -> bool {
+    let is_small = own < limit.div_ceil(SMALL_TARGET_DIVISOR);
+    own < limit && (is_small || total < limit.saturating_mul(SHARED_FACTOR))
+}
 
 impl DurableQueue {
+    /// Keeps an entry that is in flight as a dead letter, and removes those that it replaces.
+    pub(super) async fn defer(
+        &self,
+        mut id: QueueEntryId,
+        subject: u64,
+        limit: u64,
+    ) -> Result<(), DeferError> {
+        let target = TargetId(id.target);
+        if !id.is_dead_letter() {
+            let _lock = self.rewrite_lock.lock().await;
+            if !self.has_room_for(&id, subject, limit) {
+                return Err(DeferError::Full);
+            }
+            let stored = self.toggle_dead_letters(&[id]).await.unwrap_or_default();
+            id = *stored.first().ok_or(DeferError::NotStored)?;
+            let mut state = self.backlog.state.lock();
+            let dead_letters = &mut state.target(target).dead_letters;
+            dead_letters.postpone(&id, Instant::now());
+        }
+        let mut state = self.backlog.state.lock();
+        if state.is_pending(&id) {
+            let dead_letters = &mut state.target(target).dead_letters;
+            dead_letters.set_subject(&id, subject);
+            for replaced in dead_letters.replaced_by(&id, subject) {
+                self.remove_entry(&mut state, replaced);
+            }
+        }
+        Ok(())
+    }
+
+    fn has_room_for(&self, id: &QueueEntryId, subject: u64, limit: u64) -> bool {
+        let mut state = self.backlog.state.lock();
+        let targets = state.targets.values();
+        let deferring = targets.filter(|backlog| backlog.retries_dead_letters());
+        let total = deferring.map(|backlog| backlog.dead_letters.len()).sum();
+        let own = &state.target(TargetId(id.target)).dead_letters;
+        has_room(own.len(), total, limit) || !own.replaced_by(id, subject).is_empty()
+    }
+
     /// Makes dead letters of the entries that their targets keep refusing. Runs forever.
     ///
     /// An entry for which this fails stays pending, and is due again after its next refusal.
@@ -29,7 +86,10 @@ impl DurableQueue {
                 let mut entries = 0;
                 for ids in self.group_for_rewrite(ids) {
                     let _lock = self.rewrite_lock.lock().await;
-                    entries += self.toggle_dead_letters(&ids).await.unwrap_or(0);
+                    entries += self
+                        .toggle_dead_letters(&ids)
+                        .await
+                        .map_or(0, |ids| ids.len());
                 }
                 if entries > 0 {
                     let target = self.backlog.describe(target);
@@ -83,8 +143,11 @@ impl DurableQueue {
     }
 
     /// Replaces each pending entry of a group with a dead letter, and each dead letter with a
-    /// pending entry. Returns their number, or `None` if the attempt failed and changed nothing.
-    pub(super) async fn toggle_dead_letters(&self, ids: &[QueueEntryId]) -> Option<u64> {
+    /// pending entry. Returns the new IDs, or `None` if the attempt failed and changed nothing.
+    pub(super) async fn toggle_dead_letters(
+        &self,
+        ids: &[QueueEntryId],
+    ) -> Option<Vec<QueueEntryId>> {
         let slot = ids.first()?.change.slot;
         let home = self.sets_of(ids.first()?).last()?;
         let (mut bodies, _) = self.fetch_bodies(ids.to_vec()).await;
@@ -111,19 +174,19 @@ impl DurableQueue {
         let mut state = self.backlog.state.lock();
         let is_stored =
             stored.len() >= home.standard.write_quorum_min() && state.is_current(slot, lease.epoch);
-        let mut replaced = 0;
+        let mut new_ids = Vec::new();
         for (id, copy) in ids.iter().zip(copies) {
             // The original may have been delivered or purged meanwhile.
             if is_stored && state.is_pending(id) {
                 self.remove_entry(&mut state, *id);
                 state.insert(lease.epoch, copy.id, Some(copy.body));
-                replaced += 1;
+                new_ids.push(copy.id);
             } else {
                 state.remove_later(home.number, copy.id);
             }
         }
         self.backlog.wake.notify_one();
-        is_stored.then_some(replaced)
+        is_stored.then_some(new_ids)
     }
 
     /// Returns an ID of the opposite kind that the entry never had. Removals carry no fence, so
@@ -142,5 +205,22 @@ impl DurableQueue {
             QueueEntryKind::DeadLetter { owner, nonce }
         };
         QueueEntryId { kind, ..id }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn other_targets_cannot_take_all_room_from_a_small_one() {
+        for (own, total, expected) in [
+            (999, 9_999, true),
+            (1_000, 1_000, false),
+            (10, 10_000, false),
+            (9, u64::MAX, true),
+        ] {
+            assert_eq!(has_room(own, total, 1_000), expected, "{own} of {total}");
+        }
     }
 }

@@ -12,6 +12,7 @@ use types::ObjectKey;
 
 use crate::protocol::queue::{DeliveryOutcome, QueueConsumer, QueuedEntry, TargetId};
 use crate::queue::DurableQueue;
+use crate::queue::dead_letters::DeferError;
 use crate::queue::drives::read_bodies;
 use crate::set::backlog::decode_body;
 use crate::set::backlog::target::PendingEntry;
@@ -129,11 +130,18 @@ impl Delivery {
         };
         self.forget_removed(&lost);
         let mut batch = Vec::with_capacity(self.entries.len());
-        for ((id, entry), outcome) in self.entries.iter_mut().zip(&mut self.outcomes) {
+        let mut indices = Vec::with_capacity(self.entries.len());
+        let entries = self.entries.iter_mut().zip(&mut self.outcomes);
+        for (index, ((id, entry), outcome)) in entries.enumerate() {
             entry.body = entry.body.take().or_else(|| bodies.remove(id));
             match to_queued_entry(id, entry) {
-                Some(entry) => batch.push(entry),
-                None if entry.body.is_some() || lost.contains(id) => {
+                Some(entry) => {
+                    batch.push(entry);
+                    indices.push((index, *id));
+                }
+                None if (entry.body.is_some() || lost.contains(id))
+                    && self.consumer.handle_overflow().await =>
+                {
                     let reason = "the entry is malformed or missing from the drives";
                     *outcome = Some(DeliveryOutcome::Rejected(reason.into()));
                 }
@@ -146,9 +154,32 @@ impl Delivery {
         if !batch.is_empty() {
             self.is_started = true;
             let outcomes = self.consumer.deliver(&batch).await;
-            let open = self.outcomes.iter_mut().filter(|outcome| outcome.is_none());
-            open.zip(outcomes)
-                .for_each(|(pending, outcome)| *pending = Some(outcome));
+            for (((index, id), entry), outcome) in indices.into_iter().zip(&batch).zip(outcomes) {
+                let outcome = self.store_if_deferred(id, entry, outcome).await;
+                if let Some(open) = self.outcomes.get_mut(index) {
+                    *open = Some(outcome);
+                }
+            }
+        }
+    }
+
+    /// Makes a dead letter of a deferred entry. Returns another outcome if that fails.
+    async fn store_if_deferred(
+        &self,
+        id: QueueEntryId,
+        entry: &QueuedEntry,
+        outcome: DeliveryOutcome,
+    ) -> DeliveryOutcome {
+        let DeliveryOutcome::Deferred { reason, subject } = outcome else {
+            return outcome;
+        };
+        let limit = self.consumer.dead_letters_max();
+        match Box::pin(self.queue.defer(id, subject, limit)).await {
+            Ok(()) => DeliveryOutcome::Deferred { reason, subject },
+            Err(DeferError::Full) if self.consumer.give_up(entry).await => {
+                DeliveryOutcome::Rejected(reason)
+            }
+            Err(_) => DeliveryOutcome::Retry(reason),
         }
     }
 
@@ -192,13 +223,24 @@ impl Delivery {
             if let Some(reason) = failure_reason(outcome.as_ref()) {
                 backlog.stats.last_error = Some(reason.to_owned());
             }
+            let is_down = matches!(outcome, Some(DeliveryOutcome::Unavailable(_)));
+            if is_down {
+                backlog.dead_letters.mark_due(id);
+            } else {
+                backlog.dead_letters.postpone(id, now);
+            }
             if let Some(DeliveryOutcome::Retry(_) | DeliveryOutcome::Refused(_)) | None = outcome {
                 to_log.extend(backlog.retry_later(id, now).then_some(index));
                 continue;
             }
             backlog.finish(id);
-            to_log.extend(matches!(outcome, Some(DeliveryOutcome::Rejected(_))).then_some(index));
-            let is_down = matches!(outcome, Some(DeliveryOutcome::Unavailable(_)));
+            match outcome {
+                Some(DeliveryOutcome::Deferred { .. }) if !id.is_dead_letter() => {
+                    to_log.push(index)
+                }
+                Some(DeliveryOutcome::Rejected(_)) => to_log.push(index),
+                _ => {}
+            }
             is_available = Some(is_available.unwrap_or(true) && !is_down);
         }
         let backlog = state.target(self.target);
@@ -237,6 +279,14 @@ impl Delivery {
             Some(DeliveryOutcome::Rejected(_)) => {
                 tracing::error!(target, object, error, "dropped undeliverable queue entry");
             }
+            Some(DeliveryOutcome::Deferred { .. }) => {
+                tracing::warn!(
+                    target,
+                    object,
+                    error,
+                    "moved queue entry to the dead-letter list"
+                );
+            }
             _ => tracing::warn!(
                 target,
                 object,
@@ -270,6 +320,7 @@ fn failure_reason(outcome: Option<&DeliveryOutcome>) -> Option<&str> {
         DeliveryOutcome::Unavailable(reason)
         | DeliveryOutcome::Retry(reason)
         | DeliveryOutcome::Refused(reason)
+        | DeliveryOutcome::Deferred { reason, .. }
         | DeliveryOutcome::Rejected(reason) => Some(reason),
     }
 }
@@ -281,6 +332,7 @@ fn to_queued_entry(id: &QueueEntryId, entry: &PendingEntry) -> Option<QueuedEntr
         key: ObjectKey::parse(std::str::from_utf8(record_key.key()).ok()?).ok()?,
         queued_at: id.queued_at,
         attempts: entry.attempts,
+        is_dead_letter: id.is_dead_letter(),
         payload,
     })
 }

@@ -82,7 +82,9 @@ impl DurableQueue {
             match action {
                 _ if ids.is_empty() => {}
                 QueueAction::List => report.listed.extend(entries),
-                QueueAction::Retry => report.changed += self.toggle_dead_letters(&ids).await?,
+                QueueAction::Retry => {
+                    report.changed += self.toggle_dead_letters(&ids).await?.len() as u64
+                }
                 QueueAction::Purge => {
                     let mut state = self.backlog.state.lock();
                     for id in ids {

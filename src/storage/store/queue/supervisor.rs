@@ -1,4 +1,5 @@
-//! Periodic work for each target: reports overflows, and purges the entries of a removed target.
+//! Periodic work for each target: reports overflows, schedules dead letters, and purges the entries
+//! of a removed target.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,10 +24,12 @@ impl DurableQueue {
             sleep(CHECK_INTERVAL).await;
             let targets: Vec<TargetId> = {
                 let mut state = self.backlog.state.lock();
-                state
-                    .targets
-                    .values_mut()
-                    .for_each(|backlog| backlog.compact());
+                for backlog in state.targets.values_mut() {
+                    backlog.compact();
+                    if backlog.sweep_dead_letters(Instant::now()) {
+                        self.backlog.wake.notify_one();
+                    }
+                }
                 state.targets.keys().copied().collect()
             };
             targets

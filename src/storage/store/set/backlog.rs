@@ -3,6 +3,7 @@
 //! The drives are the durable copy. The backlog of a slot starts empty under each lease, and is
 //! complete for a set once that set has been loaded.
 
+mod dead_letters;
 mod owners;
 pub(crate) mod target;
 
@@ -104,6 +105,13 @@ impl BacklogState {
         self.targets
             .get(&target)
             .is_some_and(|backlog| backlog.entries_of(key).nth(count).is_some())
+    }
+
+    /// Returns whether a key has a dead letter for a target.
+    pub(crate) fn has_dead_letter(&self, target: TargetId, key: &Location) -> bool {
+        self.targets
+            .get(&target)
+            .is_some_and(|backlog| backlog.dead_letters.has_key(key.slot, key.key_hash()))
     }
 
     /// Returns whether the slot's entries in a set are known.

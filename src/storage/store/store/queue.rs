@@ -7,13 +7,13 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join};
 use proto::Convert;
 use tokio::time::{Instant, sleep};
-use types::{BucketId, ObjectKey};
 
 use crate::error::{Cause, Error};
 use crate::protocol::codec::decode_response;
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse};
 use crate::protocol::queue::{
-    QueueAction, QueueConsumer, QueueProgress, QueueReport, QueueSelection, TargetId, TargetStats,
+    QueueAction, QueueConsumer, QueueProgress, QueueReport, QueueSelection, QueuedEntry, TargetId,
+    TargetStats,
 };
 use crate::record::location::SlotMask;
 use crate::store::Store;
@@ -49,6 +49,14 @@ impl<'a> Queue<'a> {
         backlog.wake.notify_one();
     }
 
+    /// Delivers this node's dead letters of a target now, if its consumer
+    /// [retries them](QueueConsumer::retries_dead_letters).
+    pub fn retry_dead_letters(self, target: TargetId) {
+        let backlog = &self.store.queue.backlog;
+        backlog.state.lock().target(target).retry_dead_letters();
+        backlog.wake.notify_one();
+    }
+
     /// Removes the delivered entries from the drives now. Call it before the drives close, or the
     /// next leaseholder delivers them again.
     pub fn flush(self) -> BoxFuture<'a, ()> {
@@ -65,8 +73,8 @@ impl<'a> Queue<'a> {
         self.store.queue.progress(targets)
     }
 
-    /// Returns whether the entry of a key that is being delivered is its last one for a target. Waits
-    /// for a commit in flight, which readers can see before its entry is pending.
+    /// Returns whether the key of an entry that is being delivered has no other pending one for a
+    /// target. Waits for a commit in flight, which readers can see before its entry is pending.
     ///
     /// # Errors
     ///
@@ -74,17 +82,21 @@ impl<'a> Queue<'a> {
     pub fn is_last_entry(
         self,
         target: TargetId,
-        bucket: BucketId,
-        key: &'a ObjectKey,
+        entry: &'a QueuedEntry,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
+            let (bucket, key) = (entry.bucket, &entry.key);
             let (loc, set) = self.store.locate_object(bucket, key).await?;
             let _guard = set.leaseholder.lock(&loc.record_key).await?;
             let location = placement::locate(self.store.deployment, bucket, key);
             let state = self.store.queue.backlog.state.lock();
             // The end of the lease removes all entries from this node's backlog.
-            Ok(state.has_more_than(0, target, &location)
-                && !state.has_more_than(1, target, &location))
+            let has_more_than = |count| state.has_more_than(count, target, &location);
+            Ok(if entry.is_dead_letter {
+                state.has_dead_letter(target, &location) && !has_more_than(0)
+            } else {
+                has_more_than(0) && !has_more_than(1)
+            })
         })
     }
 

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use types::{Slot, Timestamp};
 
 use crate::protocol::queue::{DeliveryLimits, QueueConsumer, TargetStats};
+use crate::set::backlog::dead_letters::DeadLetters;
 use crate::set::backlog::owners::{OwnerCounts, RoundRobin};
 
 /// The total size of the bodies that stay in memory. Others are read from a drive for delivery.
@@ -33,7 +34,7 @@ fn key_of(id: &QueueEntryId) -> KeyId {
 }
 
 /// An entry that has not been delivered yet.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct PendingEntry {
     /// `None` unless it is cached.
     pub(crate) body: Option<Bytes>,
@@ -85,7 +86,7 @@ pub(crate) struct TargetBacklog {
     markers: BTreeMap<QueueEntryId, OverflowMarker>,
     /// The number of entries by the second in which they were queued.
     by_second: BTreeMap<u64, u64>,
-    dead_letters: BTreeSet<QueueEntryId>,
+    pub(crate) dead_letters: DeadLetters,
     pub(crate) owners: OwnerCounts,
     cached_bytes: usize,
     /// The keys that are in `ready`, in `delayed` or in flight.
@@ -111,13 +112,9 @@ impl TargetBacklog {
 
     /// Returns the IDs of a slot's pending entries and dead letters.
     pub(crate) fn ids_in(&self, slot: Slot) -> impl Iterator<Item = QueueEntryId> {
-        let dead_letters = self
-            .dead_letters
-            .range(QueueEntryId::first_of_key(slot, 0)..);
-        let dead_letters = dead_letters.take_while(move |id| id.change.slot == slot);
         in_slot(&self.entries, slot)
             .map(|(id, _)| id)
-            .chain(dead_letters)
+            .chain(self.dead_letters.in_slot(slot))
             .copied()
     }
 
@@ -140,7 +137,7 @@ impl TargetBacklog {
         let markers = self.markers.keys().filter(|_| with_markers);
         self.entries
             .keys()
-            .chain(&self.dead_letters)
+            .chain(self.dead_letters.ids())
             .chain(markers)
             .copied()
             .collect()
@@ -150,7 +147,7 @@ impl TargetBacklog {
     pub(crate) fn is_idle(&self) -> bool {
         self.entries.is_empty()
             && self.markers.is_empty()
-            && self.dead_letters.is_empty()
+            && self.dead_letters.len() == 0
             && self.calls == 0
     }
 
@@ -161,7 +158,7 @@ impl TargetBacklog {
             pending: self.len(),
             owner_pending_max: self.owners.pending_max(),
             shared: self.owners.shared(),
-            dead_letters: self.dead_letters.len() as u64,
+            dead_letters: self.dead_letters.len(),
             oldest: oldest.map(|second| Timestamp::from_millis(second * 1000)),
             is_unavailable: self.pause.is_some(),
             ..self.stats.clone()
@@ -175,6 +172,10 @@ impl TargetBacklog {
         } else if id.is_dead_letter() {
             if self.dead_letters.insert(id) {
                 self.owners.add(&id);
+                // The previous leaseholder's delays are unknown.
+                if body.is_none() {
+                    self.schedule_dead_letters([id]);
+                }
             }
         } else if !self.entries.contains_key(&id) {
             self.owners.add(&id);
@@ -214,9 +215,38 @@ impl TargetBacklog {
     }
 
     pub(super) fn schedule_slot(&mut self, slot: Slot) {
-        let keys = in_slot(&self.entries, slot).map(|(id, _)| key_of(id));
+        let keys = self.ids_in(slot).map(|id| key_of(&id));
         for key in keys.collect::<Vec<_>>() {
             self.schedule(key);
+        }
+    }
+
+    /// Ends the delays of all dead letters.
+    pub(crate) fn retry_dead_letters(&mut self) {
+        let ids: Vec<_> = self.dead_letters.ids().copied().collect();
+        self.schedule_dead_letters(ids);
+    }
+
+    /// Schedules the dead letters whose delay has ended. Returns whether there are any.
+    pub(crate) fn sweep_dead_letters(&mut self, now: Instant) -> bool {
+        let ids = self.dead_letters.sweep(now);
+        let is_any = !ids.is_empty();
+        self.schedule_dead_letters(ids);
+        is_any
+    }
+
+    /// Returns whether the target has a consumer whose dead letters the queue retries.
+    pub(crate) fn retries_dead_letters(&self) -> bool {
+        let consumer = self.consumer.as_ref();
+        consumer.is_some_and(|(consumer, _)| consumer.retries_dead_letters())
+    }
+
+    fn schedule_dead_letters(&mut self, ids: impl IntoIterator<Item = QueueEntryId>) {
+        if self.retries_dead_letters() {
+            for id in ids {
+                self.dead_letters.mark_due(&id);
+                self.schedule(key_of(&id));
+            }
         }
     }
 
@@ -243,14 +273,17 @@ impl TargetBacklog {
         markers.chain(self.snapshot().oldest).min()
     }
 
-    /// Returns the oldest entry of a key.
-    fn first_entry(&self, key: KeyId) -> Option<(&QueueEntryId, &PendingEntry)> {
-        self.entries_of(key).next()
+    /// Returns the oldest pending entry of a key, or else its oldest due dead letter.
+    fn next_entry(&self, key: KeyId) -> Option<QueueEntryId> {
+        let pending = self.entries_of(key).next().map(|(id, _)| id);
+        let next = pending.or_else(|| self.dead_letters.first_due(key.0, key.1));
+        next.copied()
     }
 
     /// Drops the scheduled keys without entries, if lease changes or purges have left many.
     pub(crate) fn compact(&mut self) {
-        if self.ready.len() + self.delayed.len() <= 2 * self.entries.len() {
+        let deliverable = self.entries.len() + self.dead_letters.due_len();
+        if self.ready.len() + self.delayed.len() <= 2 * deliverable {
             return;
         }
         let mut ready = std::mem::take(&mut self.ready);
@@ -270,7 +303,9 @@ impl TargetBacklog {
     pub(crate) fn set_consumer(&mut self, consumer: Option<Consumer>) -> Option<Consumer> {
         self.pause = None;
         self.end_delays();
-        std::mem::replace(&mut self.consumer, consumer)
+        let previous = std::mem::replace(&mut self.consumer, consumer);
+        self.retry_dead_letters();
+        previous
     }
 
     /// Takes the entries for one call of the consumer, or returns `None` if no call can start. Each
@@ -297,8 +332,11 @@ impl TargetBacklog {
         while batch.len() < batch_len
             && let Some(key) = self.ready.pop()
         {
-            match self.first_entry(key).filter(|(id, _)| is_deliverable(id)) {
-                Some((id, entry)) => batch.push((*id, entry.clone())),
+            match self.next_entry(key).filter(&is_deliverable) {
+                Some(id) => {
+                    self.dead_letters.begin_attempt(&id);
+                    batch.push((id, self.entries.get(&id).cloned().unwrap_or_default()));
+                }
                 None => drop(self.scheduled.remove(&key)),
             }
         }
@@ -325,8 +363,10 @@ impl TargetBacklog {
     }
 
     fn release(&mut self, key: KeyId) {
-        match self.first_entry(key) {
-            Some((id, _)) => self.ready.push(id.owner(), key),
+        match self.next_entry(key) {
+            // Dead letters take turns with new changes, as if they had another owner.
+            Some(id) if id.is_dead_letter() => self.ready.push(!id.owner(), key),
+            Some(id) => self.ready.push(id.owner(), key),
             None => drop(self.scheduled.remove(&key)),
         }
     }

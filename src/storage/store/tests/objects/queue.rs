@@ -41,6 +41,10 @@ struct Target {
     is_up: AtomicBool,
     is_removed: AtomicBool,
     is_refusing: AtomicBool,
+    /// Whether it defers the entries that it would refuse, with their payload as the subject.
+    is_deferring: AtomicBool,
+    deferrals: AtomicUsize,
+    given_up: AtomicUsize,
     received: Mutex<Vec<String>>,
     overflows: AtomicUsize,
     /// [`Change::current`] of the last change.
@@ -62,6 +66,9 @@ impl Target {
             is_up: is_up.into(),
             is_removed: false.into(),
             is_refusing: true.into(),
+            is_deferring: false.into(),
+            deferrals: 0.into(),
+            given_up: 0.into(),
             received: Mutex::default(),
             overflows: 0.into(),
             current: Mutex::default(),
@@ -80,6 +87,23 @@ impl Target {
         let mut received = self.take().await;
         received.sort_by_key(|event| event.split(' ').nth(1).map(str::to_owned));
         received
+    }
+
+    fn deferring(dead_letters_max: u64) -> Arc<Self> {
+        let target = Self::with_limit("a", true, dead_letters_max, WhenFull::Refuse);
+        target.is_deferring.store(true, Ordering::Relaxed);
+        target
+    }
+
+    fn refuse(&self, entry: &QueuedEntry) -> DeliveryOutcome {
+        if !self.is_deferring.load(Ordering::Relaxed) {
+            return DeliveryOutcome::Refused("bad".into());
+        }
+        self.deferrals.fetch_add(1, Ordering::Relaxed);
+        DeliveryOutcome::Deferred {
+            reason: "bad".into(),
+            subject: TargetId::from_name(&String::from_utf8_lossy(&entry.payload)).0,
+        }
     }
 
     fn stats(&self, store: &Store) -> TargetStats {
@@ -143,6 +167,17 @@ impl QueueConsumer for Target {
         self.limit.entries_max
     }
 
+    fn retries_dead_letters(&self) -> bool {
+        self.is_deferring.load(Ordering::Relaxed)
+    }
+
+    fn give_up<'a>(&'a self, _: &'a QueuedEntry) -> BoxFuture<'a, bool> {
+        // The first call fails.
+        Box::pin(std::future::ready(
+            self.given_up.fetch_add(1, Ordering::Relaxed) > 0,
+        ))
+    }
+
     fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>> {
         Box::pin(async move {
             let [entry] = entries else {
@@ -159,7 +194,7 @@ impl QueueConsumer for Target {
                     && entry.payload.ends_with(b" 0 ")
                     && self.is_refusing.load(Ordering::Relaxed) =>
                 {
-                    DeliveryOutcome::Refused("bad".into())
+                    self.refuse(entry)
                 }
                 "poison" => DeliveryOutcome::Retry("poisoned".into()),
                 "invalid" => DeliveryOutcome::Rejected("invalid".into()),
@@ -743,6 +778,64 @@ async fn refused_entry_stays_pending_until_a_majority_stores_its_dead_letter() {
         assert_eq!((stats.pending, stats.dead_letters), expected);
         assert_eq!(stored(&fixture), [1; 4]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn deferred_entry_is_retried_with_backoff_and_stays_a_dead_letter_meanwhile() {
+    let fixture = Fixture::new(2, 2);
+    let target = Target::deferring(10);
+    let store = start(&fixture, 1, &[&target]);
+    put(&store, "bad/1", b"").await;
+    put(&store, "bad/1", b"1").await;
+    assert_eq!(target.take().await, ["Created bad/1 1"]);
+    let entries = fixture.drives[0].queue_entries();
+    for (minutes, attempts) in [(55, 1), (20, 2), (100, 2), (30, 3)] {
+        sleep(Duration::from_mins(minutes)).await;
+        assert_eq!(target.deferrals.load(Ordering::Relaxed), attempts);
+    }
+    assert_eq!(fixture.drives[0].queue_entries(), entries);
+
+    target.is_up.store(false, Ordering::Relaxed);
+    target.is_refusing.store(false, Ordering::Relaxed);
+    store.queue().retry_dead_letters(target.id);
+    target.take().await;
+    let progress = store.queue().progress(&[target.id]);
+    assert_eq!((progress.pending, progress.oldest), (0, None));
+    assert_eq!(progress.dead_letters, [(target.id, 1)]);
+    put(&store, "bad/1", b"22").await;
+    assert_eq!(
+        target.recover().await,
+        ["Created bad/1 2", "Created bad/1 0"]
+    );
+    assert_eq!(stored(&fixture), [0; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deferred_entries_replace_their_duplicates_are_bounded_and_survive_a_crash() {
+    let fixture = Fixture::new(2, 2);
+    let target = Target::deferring(2);
+    let store = start(&fixture, 1, &[&target]);
+    for name in ["bad/1", "bad/1", "bad/2", "bad/1", "bad/3"] {
+        put(&store, name, b"").await;
+        target.take().await;
+    }
+    let stats = target.stats(&store);
+    assert_eq!(
+        (stats.dead_letters, stats.pending, stats.rejected),
+        (2, 0, 1)
+    );
+    assert_eq!(target.given_up.load(Ordering::Relaxed), 2);
+    assert_eq!(stored(&fixture), [2; 4]);
+    drop(store);
+
+    fixture.crash();
+    target.is_refusing.store(false, Ordering::Relaxed);
+    let _store = start(&fixture, 2, &[&target]);
+    assert_eq!(
+        target.recover().await,
+        ["Created bad/1 0", "Created bad/2 0"]
+    );
+    assert_eq!(stored(&fixture), [0; 4]);
 }
 
 #[tokio::test(start_paused = true)]
