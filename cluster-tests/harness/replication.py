@@ -7,6 +7,7 @@ import pprint
 
 from harness import KIB, MIB, PASSWORD, USER, assert_equal, body, wait_until
 from harness.cli import Client
+from harness.foreign import Foreign, at
 from harness.multipart import complete_upload, create_upload, upload_parts
 from harness.object_lock import in_days, lock_params, put_version
 from harness.s3 import get_tags
@@ -81,6 +82,15 @@ def status_of(s3, version):
 
 def wait_for_status(s3, version, status):
     wait_until(f"{version} is {status}", lambda: status_of(s3, version) == status, REPLICATION_SECONDS)
+
+
+def reject_null_version(source, target, bucket, replica, key):
+    """Imports a null version that the target rejects, because it has a later one."""
+    for server, name, year in (target, replica, 2021), (source, bucket, 2020):
+        version = Foreign(server, name, at(0, year), "null", key=key, replica=False)
+        assert version.send("PUT", {"x-minio-source-mtime": version.mtime}, b"%d" % year)[0] == 200
+    wait_for_status(source.client(), version.params, "FAILED")
+    return version.params
 
 
 def listing(s3, bucket):

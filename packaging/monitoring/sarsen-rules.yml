@@ -131,7 +131,7 @@ groups:
     labels: {severity: warning}
     annotations: {summary: "Changes to {{ $labels.bucket }} keep failing to replicate"}
   - alert: SarsenReplicationIncomplete
-    expr: max by (bucket, targetArn) (sarsen_bucket_replication_failed_versions + sarsen_bucket_replication_missed_deletions) > 0
+    expr: max by (bucket, targetArn) (sarsen_bucket_replication_dead_letters + sarsen_bucket_replication_failed_versions + sarsen_bucket_replication_missed_deletions) > 0
     labels: {severity: warning}
     annotations: {summary: "A target of {{ $labels.bucket }} has missed changes"}
   - alert: SarsenStandbyBehind

@@ -22,6 +22,7 @@ from harness.replication import (
     add_rule,
     change_samples,
     listing,
+    reject_null_version,
     remote_url,
     set_hold,
     set_tags,
@@ -267,6 +268,58 @@ def test_denied_version_is_failed_until_the_credential_is_replaced(source, targe
     mc("replicate", "update", f"site/{bucket}", "--id=a", "--remote-bucket", remote_url(target, replica))
     wait_for_status(s3, denied, "COMPLETED")
     assert mc("replicate", "backlog", f"site/{bucket}") == ""
+
+
+def test_rejected_version_is_kept_across_a_crash_and_retried_without_a_scan(source, target, sites):
+    (s3, bucket), (remote, replica) = sites
+    mc, path = site_client(source), f"site/{bucket}"
+    add_rule(source, bucket, target, replica)
+    scans = wait_idle(source, bucket)
+    retried, restarted, deleted = (reject_null_version(source, target, bucket, replica, key) for key in "abc")
+    s3.delete_object(**deleted)
+    wait_for_status(s3, put_version(s3, bucket, "a"), "COMPLETED")
+    wait_idle(source, bucket)
+    assert "3 changes, kept for a retry" in mc("replicate", "status", path)
+    wait_for_findings(source, "replication-incomplete")
+
+    remote.delete_object(**{**restarted, "Bucket": replica})
+    target.kill()
+    source.kill()
+    source.start()
+    wait_until(
+        "both are listed", lambda: {"a", "b"} <= {it["object"] for it in mc.records("replicate", "backlog", path)}
+    )
+    target.start()
+    wait_for_status(s3, restarted, "COMPLETED")
+    wait_until("the reason is listed", lambda: "a: the target has a later null" in mc("replicate", "backlog", path))
+    page = MetricsPage(source, "v2/metrics/node")
+    assert page.total("sarsen_bucket_replication_failed_versions", bucket=bucket) == 0
+    assert page.total("sarsen_bucket_replication_dead_letters", bucket=bucket) >= 1
+
+    remote.delete_object(**{**retried, "Bucket": replica})
+    mc("replicate", "retry", path)
+    wait_for_status(s3, retried, "COMPLETED")
+    wait_until("no dead letter remains", lambda: totals(source, bucket)["deadLetterCount"] == 0)
+    # The late null version has not displaced its successor, and the target keeps its own one.
+    assert remote.head_object(Bucket=replica, Key="a")["VersionId"] != "null"
+    assert remote.get_object(Bucket=replica, Key="c")["Body"].read() == b"2021"
+    assert wait_idle(source, bucket) == scans
+
+
+def test_versions_that_exceed_the_dead_letters_are_found_by_a_scan(source, target, sites):
+    (s3, bucket), (remote, replica) = sites
+    mc, path = site_client(source), f"site/{bucket}"
+    add_rule(source, bucket, target, replica)
+    wait_idle(source, bucket)
+    versions = [reject_null_version(source, target, bucket, replica, f"k{it}") for it in range(QUEUE_LIMIT // 10 + 1)]
+    wait_idle(source, bucket)
+    assert "at least 1 versions" in mc("replicate", "status", path)
+    for version in versions:
+        remote.delete_object(**{**version, "Bucket": replica})
+    mc("replicate", "retry", path)
+    for version in versions:
+        wait_for_status(s3, version, "COMPLETED")
+    wait_until("no failure is reported", lambda: "(see `" not in mc("replicate", "status", path))
 
 
 @pytest.mark.parametrize(

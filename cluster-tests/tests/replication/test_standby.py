@@ -166,7 +166,7 @@ def test_standby_names_the_bucket_of_a_version_that_cannot_be_sent():
         standby.client(SECRET, "root-key").head_bucket(Bucket=bucket)
         s3.put_object(Bucket=bucket, Key="customer", **sse_c_params(bytes(32)))
         code, output, _ = sites.run("standby", "status", "--wait", "b")
-        assert code == 1 and f"bucket {bucket}: at least 1 versions failed".encode() in output, output
+        assert code == 1 and f"bucket {bucket}: 1 changes failed".encode() in output, output
         assert "customer" in sites("replicate", "backlog", "--full", f"a/{bucket}")
         sites.assert_fails("needs --force", "standby", "switch", "a", "b")
 

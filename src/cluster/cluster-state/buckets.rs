@@ -324,6 +324,11 @@ impl State {
         let mut updated = Bucket::clone(&bucket);
         update(&mut updated);
         updated.check_consistent()?;
+        // The writes to excluded keys were not queued for replication.
+        let exclusions = &bucket.versioning_exclusions;
+        if exclusions.is_some() && *exclusions != updated.versioning_exclusions {
+            updated.update_replication(Replication::repeat_scans);
+        }
         *bucket = updated;
         Ok(())
     }

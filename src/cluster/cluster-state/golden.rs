@@ -161,7 +161,7 @@ fn standby_commands_apply_without_losing_a_field() {
     let sites = r#"{"sites":{"standby":{"deleted_buckets":["y"]},"primary":{"complete_ms":10}}}"#;
     assert_preserves(&state, sites);
     let bucket = r#"{"replication":{"standby":{"id":8001,"identity":"b","since_ms":7,
-        "rebuilt_resync":1,"missed":{"versions":3,"after_scan":3,"deletions":true},
+        "rebuilt_resync":1,"retry_requests":1,"missed":{"versions":1,"after_scan":3,"deletions":true},
         "scan":{"is_routine":true}}}}"#;
     assert_preserves(&state.buckets["copied"], bucket);
 }

@@ -20,6 +20,7 @@ use crate::member::{MemberId, is_quorum};
 use crate::mirror::{Mirror, MirrorScan, PeerFallback};
 use crate::raft::{Installation, LogStore, Membership, StateMachine, Vote, log_id, open};
 use crate::record_cipher::StateCipher;
+use crate::replication::Replication;
 use crate::secret::ClusterSecret;
 use crate::state::State;
 use crate::transport::{
@@ -271,7 +272,11 @@ impl LocalRaftState {
         state.rollouts.drained.clear();
         state.leases.clear();
         state.root_votes.reset_after_recovery();
-        state.buckets.update_all(|bucket| bucket.deleting = false);
+        state.buckets.update_all(|bucket| {
+            bucket.deleting = false;
+            // A lost entry may have disabled a rule, requested a scan or recorded a missed version.
+            bucket.update_replication(Replication::repeat_scans);
+        });
         let first = u64::from(generation) << GENERATION_SHIFT;
         self.machine.advance_to_generation(generation).await;
         let member = match self.installation.member(local_node) {

@@ -9,6 +9,8 @@ use crate::credential::Credential;
 
 /// Maximum number of remote targets of one bucket. Each adds a receipt to every version.
 const TARGETS_MAX: usize = 16;
+/// The time between the scans for versions that failed without a dead letter, in milliseconds.
+const RETRY_SCAN_INTERVAL_MS: u64 = 24 * 3600 * 1000;
 /// The ARN of the remote target that stands for the standby site.
 pub const STANDBY_ARN: &str = "arn:sarsen:standby";
 /// The rule of that target, which selects everything.
@@ -76,18 +78,22 @@ pub struct RemoteTarget {
     /// The number of the resync that followed its last rebuild. No earlier receipt counts.
     #[serde(default, skip_serializing_if = "is_default")]
     pub rebuilt_resync: u32,
-    /// The changes that are neither delivered nor queued.
+    /// The changes that are neither delivered, nor queued, nor dead letters.
     #[serde(default, skip_serializing_if = "is_default")]
     pub missed: MissedChanges,
+    /// Counts the requests to retry failed changes. Each node retries its dead letters when this
+    /// changes.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub retry_requests: u64,
 }
 
 /// What a remote target has missed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissedChanges {
-    /// The number of versions that failed in the last finished scan. At least 1 if one has failed
-    /// since that scan started.
+    /// At least 1 if a version was given up since the start of the last finished scan. Only another
+    /// scan can find it.
     pub versions: u64,
-    /// The number of the last scan during or after which a queued version was given up.
+    /// The number of the last scan during or after which a version was given up.
     pub after_scan: u64,
     /// Whether the target may keep versions that were deleted here. No scan can find those.
     pub deletions: bool,
@@ -140,7 +146,8 @@ pub struct Scan {
     pub started_ms: u64,
     /// When it finished, in Unix milliseconds.
     pub ended_ms: Option<u64>,
-    /// Whether another scan follows, because the queue overflowed during this one.
+    /// Whether another scan follows, because versions may have lost their queue entries since this
+    /// one started.
     pub repeats: bool,
     /// The last key whose versions were all processed.
     pub after: Option<String>,
@@ -153,7 +160,8 @@ pub struct Scan {
     /// The number of versions that are not sent to the target.
     #[serde(default, skip_serializing_if = "is_default")]
     pub skipped: u64,
-    /// Whether this is the daily scan, which no missing queue entries have caused.
+    /// Whether [`ReplicationChange::StartRoutineScan`] started it. Such a scan does not fill the
+    /// target: it sends no further replicas, and does not hold back a standby's completeness.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_routine: bool,
 }
@@ -170,7 +178,8 @@ pub enum ReplicationChange {
     },
     /// Removes all rules and targets.
     Clear,
-    /// Adds a target, or replaces the settings of the one with this ARN.
+    /// Adds a target, or replaces the settings of the one with this ARN and retries its failed
+    /// changes.
     SetTarget {
         /// See [`RemoteTarget::id`].
         id: u64,
@@ -206,7 +215,7 @@ pub enum ReplicationChange {
         /// The new progress.
         scan: Scan,
     },
-    /// Starts the daily scan, unless a scan is running.
+    /// Starts the scan that [`RemoteTarget::is_scan_due`] asks for, unless a scan is running.
     StartRoutineScan {
         /// The ID of the target.
         target: u64,
@@ -264,6 +273,7 @@ impl RemoteTarget {
             since_ms: 0,
             rebuilt_resync: 0,
             missed: MissedChanges::default(),
+            retry_requests: 0,
         }
     }
 
@@ -310,9 +320,35 @@ impl RemoteTarget {
 
     pub(crate) fn retry_failed(&mut self, now_ms: u64) {
         self.missed.deletions = false;
+        self.retry_requests = self.retry_requests.wrapping_add(1);
         if self.missed.versions > 0 {
             self.start_routine_scan(now_ms);
         }
+    }
+
+    fn reconfigure(&mut self, config: TargetConfig) {
+        self.config = config;
+        self.retry_requests = self.retry_requests.wrapping_add(1);
+        if self.missed.versions > 0 && self.running_scan().is_none() {
+            self.repeat_scan();
+        }
+    }
+
+    /// Makes another scan follow the latest one. A target without one has never had a rule.
+    fn repeat_scan(&mut self) {
+        if let Some(scan) = &mut self.scan {
+            scan.repeats = true;
+        }
+    }
+
+    /// Returns whether the latest scan has ended, and there is a reason to start another.
+    pub fn is_scan_due(&self, now_ms: u64) -> bool {
+        self.scan.as_ref().is_some_and(|scan| {
+            scan.ended_ms.is_some_and(|ended_ms| {
+                let is_old = now_ms.saturating_sub(ended_ms) >= RETRY_SCAN_INTERVAL_MS;
+                scan.repeats || self.missed.versions > 0 && is_old
+            })
+        })
     }
 
     fn start_routine_scan(&mut self, now_ms: u64) {
@@ -369,11 +405,8 @@ impl RemoteTarget {
         let Some(ended_ms) = next.ended_ms else {
             return;
         };
-        // Only a target with a start time is at the format level of this field.
-        if self.since_ms > 0 {
-            let has_failed_since = self.missed.after_scan == next.number;
-            self.missed.versions = next.failed.0.max(has_failed_since.into());
-        }
+        // The other versions that the scan counts as failed have a queue entry or a dead letter.
+        self.missed.versions = (self.missed.after_scan == next.number).into();
         if repeats {
             self.restart_scan(ended_ms);
         }
@@ -399,6 +432,11 @@ impl Replication {
     /// Returns the enabled rules of a target.
     pub fn rules_of<'a>(&'a self, arn: &'a str) -> impl Iterator<Item = &'a ActiveRule> {
         enabled_rules(&self.rules, arn).chain((arn == STANDBY_ARN).then_some(STANDBY_RULE))
+    }
+
+    /// Requests a scan for each target of a rule, because versions may lack their queue entries.
+    pub(crate) fn repeat_scans(&mut self) {
+        self.targets.iter_mut().for_each(RemoteTarget::repeat_scan);
     }
 
     pub(crate) fn apply(&mut self, change: &ReplicationChange) {
@@ -445,7 +483,7 @@ impl Replication {
             ReplicationChange::SetTarget { id, arn, config } => {
                 let config = TargetConfig::clone(config);
                 match self.targets.iter_mut().find(|target| target.arn == *arn) {
-                    Some(target) => target.config = config,
+                    Some(target) => target.reconfigure(config),
                     None => self.targets.push(RemoteTarget::new(*id, arn, config)),
                 }
             }
@@ -553,6 +591,35 @@ mod tests {
             target.start_routine_scan(40);
             assert!(!target.is_catching_up());
         }
+    }
+
+    #[test]
+    fn finished_scan_is_repeated_only_for_a_reason() {
+        let (mut replication, _) = with_rule();
+        let finish = |replication: &mut Replication| {
+            let target = &mut replication.targets[0];
+            target.start_routine_scan(0);
+            target.advance_scan(&Scan {
+                ended_ms: Some(0),
+                failed: (5, 5),
+                ..target.scan.clone().unwrap()
+            });
+        };
+        let due = |replication: &Replication| {
+            [0, RETRY_SCAN_INTERVAL_MS].map(|now_ms| replication.targets[0].is_scan_due(now_ms))
+        };
+        let config = replication.targets[0].config.clone();
+        finish(&mut replication);
+        replication.targets[0].reconfigure(config.clone());
+        assert_eq!(due(&replication), [false, false]);
+        replication.apply(&ReplicationChange::RecordMissedVersion(1));
+        assert_eq!(due(&replication), [false, true]);
+        replication.targets[0].reconfigure(config);
+        assert_eq!(due(&replication), [true, true]);
+        finish(&mut replication);
+        assert_eq!(due(&replication), [false, false]);
+        replication.repeat_scans();
+        assert_eq!(due(&replication), [true, true]);
     }
 
     #[test]

@@ -88,7 +88,8 @@ pub enum SiteChange {
     DiscardBucket(String),
     /// Records that the standby no longer has this deleted bucket.
     ConfirmDeletion(String),
-    /// Scans the buckets in which the standby has missed changes.
+    /// Retries the dead letters of all buckets, and scans those in which the standby has missed
+    /// versions.
     RetryFailed {
         /// The current time.
         now_ms: u64,

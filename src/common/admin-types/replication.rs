@@ -52,7 +52,7 @@ pub struct BucketTarget {
     pub latency: Latency,
     /// Whether the server lacks MinIO's replication protocol. An extension of MinIO's API.
     pub plain_s3: bool,
-    /// The lowest number of versions that can be `FAILED`, as of the last scan. Also an extension.
+    /// At least 1 if versions have failed that are not kept as dead letters. Also an extension.
     pub failed_versions: u64,
     /// Whether the target may keep versions whose deletion was to be replicated. Also an extension.
     pub missed_deletions: bool,
@@ -134,10 +134,12 @@ pub struct TargetStats {
     pub current_bandwidth: f64,
     /// The failed attempts.
     pub failed: Failures,
-    /// The age of the oldest queued change. An extension of MinIO's API, like the next two fields.
+    /// The age of the oldest queued change. An extension of MinIO's API, like the next fields.
     pub lag_seconds: u64,
     /// The number of changes that did not fit into the queue.
     pub overflow_count: u64,
+    /// The number of failed changes that are kept for another attempt.
+    pub dead_letter_count: u64,
     /// The error of the latest attempt, if it failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub last_error: String,
@@ -155,6 +157,7 @@ impl AddAssign<&Self> for TargetStats {
         self.failed.totals += other.failed.totals;
         self.lag_seconds = self.lag_seconds.max(other.lag_seconds);
         self.overflow_count += other.overflow_count;
+        self.dead_letter_count += other.dead_letter_count;
         if self.last_error.is_empty() {
             self.last_error.clone_from(&other.last_error);
         }
@@ -319,7 +322,7 @@ pub struct TargetStatus {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase", default)]
 pub struct RecentFailure {
-    /// The node that attempted it.
+    /// The node that attempted it. Empty for a dead letter that has not been attempted recently.
     pub node_name: String,
     /// The source bucket.
     pub bucket: String,

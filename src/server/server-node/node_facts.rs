@@ -208,9 +208,13 @@ fn replication_facts(mut targets: Vec<TargetReport>) -> ReplicationFacts {
     let bucket = |target: &TargetReport| target.bucket.clone();
     ReplicationFacts {
         offline: select(|target| !target.is_online).map(bucket).collect(),
-        incomplete: select(|target| target.missed.versions > 0 || target.missed.deletions)
-            .map(bucket)
-            .collect(),
+        incomplete: select(|target| {
+            target.stats.dead_letter_count > 0
+                || target.missed.versions > 0
+                || target.missed.deletions
+        })
+        .map(bucket)
+        .collect(),
         lags: select(|target| target.stats.lag_seconds > 0)
             .map(|target| (bucket(target), target.stats.lag_seconds))
             .collect(),

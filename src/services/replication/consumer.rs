@@ -12,7 +12,7 @@ use store::{
 };
 use types::{ObjectKey, Timestamp, VersionId};
 
-use crate::decide::{Step, may_replace_later, next_step};
+use crate::decide::{Step, may_replace_later, may_restore_replica, next_step};
 use crate::export::{Plaintext, describe, identify};
 use crate::failure::Failure;
 use crate::link::Link;
@@ -39,6 +39,14 @@ impl QueueConsumer for Link {
         }
     }
 
+    fn dead_letters_max(&self) -> u64 {
+        self.services.dead_letters_max
+    }
+
+    fn retries_dead_letters(&self) -> bool {
+        true
+    }
+
     fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>> {
         Box::pin(join_all(
             entries.iter().map(|entry| self.deliver_one(entry)),
@@ -57,6 +65,16 @@ impl QueueConsumer for Link {
             is_recorded && self.propose(request).await.is_ok()
         })
     }
+
+    fn give_up<'a>(&'a self, entry: &'a QueuedEntry) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            let Ok(task) = serde_json::from_slice::<Task>(&entry.payload) else {
+                return false;
+            };
+            let is_deletion = matches!(task.cause, Cause::Deleted(_));
+            self.record_missed(is_deletion).await.is_ok()
+        })
+    }
 }
 
 /// A source version that is being replicated.
@@ -68,6 +86,8 @@ pub(crate) struct Source<'a> {
     pub(crate) target: &'a RemoteTarget,
     /// How often its queue entry has failed.
     pub(crate) attempts: u32,
+    /// The time since the change in milliseconds, if that entry is a dead letter.
+    pub(crate) dead_letter_age_ms: Option<u64>,
 }
 
 impl<'a> Source<'a> {
@@ -107,15 +127,12 @@ impl Link {
             return DeliveryOutcome::Delivered;
         };
         let mut failure = self.escalate(failure, entry.attempts).await;
-        if let Failure::Rejected(reason) = &failure
-            && task.cause != Cause::Scanned
-            && self
-                .record_missed(matches!(task.cause, Cause::Deleted(_)))
-                .await
-                .is_err()
+        if let Failure::Locked(reason) = &failure
+            && self.record_missed(true).await.is_err()
         {
             failure = Failure::Denied(reason.clone());
         }
+        let subject = task.subject(entry.key.as_str());
         let recent = RecentFailure {
             node_name: self.services.node.clone(),
             bucket: self.bucket_name.clone(),
@@ -125,7 +142,7 @@ impl Link {
             reason: failure.to_string(),
         };
         self.meter.counters.lock().record_failure(recent, size);
-        failure.into()
+        failure.into_outcome(subject, entry.is_dead_letter)
     }
 
     async fn execute(
@@ -145,13 +162,15 @@ impl Link {
                 "the target's settings are changing".to_owned(),
             ));
         }
-        let attempts = entry.attempts;
+        let now_ms = self.services.cluster_state.now().as_millis();
+        let age_ms = now_ms.saturating_sub(entry.queued_at.as_millis());
         let source = found.as_ref().map(|found| Source {
             key,
             found,
             bucket,
             target,
-            attempts,
+            attempts: entry.attempts,
+            dead_letter_age_ms: entry.is_dead_letter.then_some(age_ms),
         });
         let replicates_deletes = self.replicates_deletes(Some(key.as_str()));
         match (
@@ -195,7 +214,7 @@ impl Link {
     }
 
     /// Records in the cluster state that a deletion or a version is given up, unless it shows that.
-    async fn record_missed(&self, is_deletion: bool) -> Result<(), Failure> {
+    pub(crate) async fn record_missed(&self, is_deletion: bool) -> Result<(), Failure> {
         let unrecorded = |error: &dyn std::fmt::Display| Failure::Transient(error.to_string());
         self.services
             .cluster_state
@@ -364,6 +383,7 @@ impl Link {
             }))
         };
         let is_likely_new = cause == Cause::Created
+            && source.dead_letter_age_ms.is_none()
             && !is_protected
             && (header.size < LOOKUP_SIZE_MIN || is_null && source.attempts == 0);
         let needs_upload = is_likely_new || !is_stored().await?;
@@ -371,8 +391,9 @@ impl Link {
             if is_protected {
                 return Err(Failure::Rejected(PROTECTED_NULL_VERSION.to_owned()));
             }
-            // Its deletion at the other site of a pair may be on its way here.
-            if cause == Cause::Changed && source.was_delivered() && !self.is_standby {
+            let may_restore =
+                self.is_standby || may_restore_replica(cause, source.dead_letter_age_ms);
+            if source.was_delivered() && !may_restore {
                 return Err(Failure::Rejected(
                     "the replica was deleted at the target".to_owned(),
                 ));

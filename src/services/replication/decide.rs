@@ -6,6 +6,9 @@ use types::{Timestamp, VersionId};
 use crate::status::{Status, Version};
 use crate::task::{Cause, Deletion};
 
+/// The age from which a dead letter uploads a replica again that was deleted at the target.
+const RESTORE_DELAY_MS: u64 = 24 * 3600 * 1000;
+
 /// What a queue entry requires.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -38,6 +41,17 @@ pub(crate) fn next_step<'a>(
         // A new version has no status if its clock, or its import, dates it before the rule.
         (Some(Status::Completed), _) | (None, Cause::Changed | Cause::Scanned) => Step::Nothing,
         _ => Step::Send,
+    }
+}
+
+/// Returns whether an entry may upload a version again that the target has acknowledged, but lacks.
+///
+/// Its deletion at the other site of a pair may be on its way here. `dead_letter_age_ms` is the time
+/// since the change, if its entry is a dead letter.
+pub(crate) fn may_restore_replica(cause: Cause, dead_letter_age_ms: Option<u64>) -> bool {
+    match dead_letter_age_ms {
+        Some(age_ms) => age_ms >= RESTORE_DELAY_MS,
+        None => cause != Cause::Changed,
     }
 }
 

@@ -42,7 +42,11 @@ impl Link {
             return Ok(());
         }
         let result = self.delete_replica(entry.key.as_str(), id, deletion).await;
-        if matches!(result, Ok(()) | Err(Failure::Rejected(_))) && !self.is_standby {
+        if matches!(
+            result,
+            Ok(()) | Err(Failure::Rejected(_) | Failure::Locked(_))
+        ) && !self.is_standby
+        {
             self.hide_leftover(entry, id, deletion).await?;
         }
         result.map(|()| self.count_success(&entry.key, id, 0))
@@ -71,7 +75,7 @@ impl Link {
         if !sends_markers
             || !store
                 .queue()
-                .is_last_entry(TargetId(self.target), self.bucket, &entry.key)
+                .is_last_entry(TargetId(self.target), entry)
                 .await?
         {
             return Ok(());
@@ -145,8 +149,11 @@ impl Link {
             result = remote.delete_version(&replica, may_bypass).await;
         }
         match result {
-            // A retry would block the later changes of the key for as long as the lock lasts.
-            Err(error) if error.is_object_locked() => Err(Failure::Rejected(error.to_string())),
+            // A standby has no locks of its own, so a later attempt can succeed.
+            Err(error) if error.is_object_locked() && self.is_standby => {
+                Err(Failure::Rejected(error.to_string()))
+            }
+            Err(error) if error.is_object_locked() => Err(Failure::Locked(error.to_string())),
             result => Ok(result?),
         }
     }

@@ -28,9 +28,13 @@ pub enum Failure {
     /// `FAILED` meanwhile.
     #[error("{0}")]
     Denied(String),
-    /// A retry would fail too. The version is `FAILED` until a scan attempts it again.
+    /// A prompt retry would fail too. The change becomes a dead letter, and the version is `FAILED`.
     #[error("{0}")]
     Rejected(String),
+    /// The target's own lock protects a replica. Its deletion is given up, because the target is
+    /// meant to keep that version.
+    #[error("{0}")]
+    Locked(String),
 }
 
 impl Failure {
@@ -48,6 +52,24 @@ impl Failure {
                 Self::Denied(reason)
             }
             failure => failure,
+        }
+    }
+
+    /// Returns what the queue does with the entry. A dead letter gets one attempt at a time, so that
+    /// it never blocks its key.
+    pub(crate) fn into_outcome(self, subject: u64, is_dead_letter: bool) -> DeliveryOutcome {
+        match self {
+            Self::Unavailable(reason) => DeliveryOutcome::Unavailable(reason),
+            Self::Locked(reason) => DeliveryOutcome::Rejected(reason),
+            Self::Unconfirmed(reason) | Self::Transient(reason) | Self::Denied(reason)
+                if !is_dead_letter =>
+            {
+                DeliveryOutcome::Retry(reason)
+            }
+            failure => DeliveryOutcome::Deferred {
+                reason: failure.to_string(),
+                subject,
+            },
         }
     }
 }
@@ -89,18 +111,6 @@ impl From<store::Error> for Failure {
     }
 }
 
-impl From<Failure> for DeliveryOutcome {
-    fn from(failure: Failure) -> Self {
-        match failure {
-            Failure::Unavailable(reason) => Self::Unavailable(reason),
-            Failure::Unconfirmed(reason) | Failure::Transient(reason) | Failure::Denied(reason) => {
-                Self::Retry(reason)
-            }
-            Failure::Rejected(reason) => Self::Rejected(reason),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -112,7 +122,9 @@ mod tests {
             status: 400,
         };
         for error in [page, Error::InvalidResponse(String::new())] {
-            let outcome = Failure::from(error).escalate(u32::MAX, true).into();
+            let outcome = Failure::from(error)
+                .escalate(u32::MAX, true)
+                .into_outcome(0, false);
             assert!(matches!(outcome, DeliveryOutcome::Retry(_)));
         }
         let rejected = Failure::Rejected(String::new());
@@ -120,6 +132,26 @@ mod tests {
             rejected.escalate(0, false),
             Failure::Unavailable(_)
         ));
+    }
+
+    #[test]
+    fn rejected_change_is_kept_and_a_dead_letter_is_not_retried_promptly() {
+        let deferred = DeliveryOutcome::Deferred {
+            reason: String::new(),
+            subject: 7,
+        };
+        assert_eq!(
+            Failure::Rejected(String::new()).into_outcome(7, false),
+            deferred
+        );
+        for kind in [
+            Failure::Unconfirmed,
+            Failure::Transient,
+            Failure::Denied,
+            Failure::Rejected,
+        ] {
+            assert_eq!(kind(String::new()).into_outcome(7, true), deferred);
+        }
     }
 
     #[test]

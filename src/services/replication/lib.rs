@@ -2,7 +2,8 @@
 //!
 //! [`ReplicationRules`] queues a task with each change that a rule selects. The key's leaseholder
 //! then reads the version's present state, makes the target match it, and stores a *receipt* in
-//! the version. A background scan queues the versions that lack a current receipt.
+//! the version. A change that fails becomes a dead letter, which the queue retries (decision 0099).
+//! A background scan runs only if versions may have neither a current receipt nor an entry.
 //!
 //! # Invariants
 //!
@@ -10,7 +11,8 @@
 //!   acknowledged its present state.
 //! - A replica is deleted only after a client has deleted its source version or, for a standby
 //!   site, a lifecycle rule has expired that version.
-//! - Only a response of the known target settles a queue entry. One that is given up is recorded.
+//! - Only a response of the known target settles a queue entry. One that fails is kept as a dead
+//!   letter, or recorded in the cluster state.
 //! - No write waits for a target, or fails because of one.
 //!
 //! # Examples

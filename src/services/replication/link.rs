@@ -29,6 +29,8 @@ pub(crate) struct Services {
     pub(crate) decryptor: Box<dyn VersionDecryptor>,
     /// The node's address.
     pub(crate) node: String,
+    /// How many failed changes the node keeps for each target.
+    pub(crate) dead_letters_max: u64,
     /// The bandwidth limit that all buckets share on their way to the standby.
     pub(crate) standby_throttle: RateLimiter,
     /// One permit per bucket that may be scanned for the standby at a time.

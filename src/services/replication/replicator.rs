@@ -1,12 +1,12 @@
 //! [`Replicator`]: keeps one link per remote target, and reports their status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::replication::{
-    Amount, BucketStats, Gauge, NodeQueue, ReplicationMetrics, TransferRate,
+    Amount, BucketStats, Gauge, NodeQueue, RecentFailure, ReplicationMetrics, TransferRate,
 };
 use admin_types::standby::SiteProgress;
 use admission::AdmissionControl;
@@ -19,7 +19,7 @@ use maintenance::JobRunner;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use s3_types::S3Error;
-use store::{Store, TargetId};
+use store::{QueueAction, QueueSelection, Store, TargetId};
 use support::RateLimiter;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -36,9 +36,10 @@ use crate::status::targets_of;
 
 /// How often to check whether this node has become or stopped being the Raft leader.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// The time from the end of one scan to the start of the next, in milliseconds. It bounds the wait
-/// of a failed version for its next attempt.
-const SCAN_INTERVAL_MS: u64 = 24 * 3600 * 1000;
+/// A target's dead letters are limited to this fraction (1/N) of its queue limit.
+const DEAD_LETTERS_DIVISOR: u64 = 10;
+/// The reason that is listed for a dead letter whose error is no longer in memory.
+const UNKNOWN_REASON: &str = "waiting for its next attempt";
 /// How many buckets are scanned for the standby at a time.
 const STANDBY_SCANS_MAX: usize = 8;
 /// The same for health checks.
@@ -64,6 +65,8 @@ pub struct ReplicatorConfig {
     pub tls: ClientConfig,
     /// This node's address.
     pub node: String,
+    /// How many changes each node queues for each target.
+    pub queue_limit: u64,
     /// An address at which this process reaches its own S3 API.
     pub local_address: Option<SocketAddr>,
     /// Whether that API uses TLS.
@@ -92,6 +95,8 @@ struct RunningLink {
     _health_checks: JoinSet<()>,
     /// The number of the scan that this node runs, or that it has asked to be succeeded.
     scan: Option<((u64, bool), JoinSet<()>)>,
+    /// The result of [`retry_trigger`] when the dead letters were last retried.
+    retried_for: (u64, u64),
 }
 
 /// Removes all links when [`Replicator::run`] is cancelled. The queue and the links would otherwise
@@ -107,6 +112,12 @@ impl Drop for StopGuard {
 /// Returns the slot whose leaseholder scans a bucket. Bucket IDs are random.
 fn scanner_slot(bucket: BucketId) -> usize {
     (bucket.as_u64() % u64::from(Slot::COUNT)) as usize
+}
+
+/// Returns the values whose change retries the dead letters of a target. A change of its rules and a
+/// resync each start a scan.
+fn retry_trigger(target: &RemoteTarget) -> (u64, u64) {
+    (target.retry_requests, target.scan_number())
 }
 
 fn spawn(task: impl Future<Output = ()> + Send + 'static) -> JoinSet<()> {
@@ -125,6 +136,7 @@ impl Replicator {
                 cluster_state: config.cluster_state,
                 decryptor: config.decryptor,
                 node: config.node,
+                dead_letters_max: config.queue_limit.div_ceil(DEAD_LETTERS_DIVISOR),
                 standby_throttle: RateLimiter::default(),
                 standby_scans: Semaphore::new(STANDBY_SCANS_MAX),
                 standby_checks: Semaphore::new(STANDBY_CHECKS_MAX),
@@ -216,6 +228,10 @@ impl Replicator {
                 let share = |limit: u64| limit.saturating_mul(slots) / u64::from(Slot::COUNT);
                 let throttle = &running.link.meter.throttle;
                 throttle.set_limit(target.config.bandwidth.map(share));
+                let trigger = retry_trigger(target);
+                if std::mem::replace(&mut running.retried_for, trigger) != trigger {
+                    queue.retry_dead_letters(TargetId(target.id));
+                }
                 let scanner = state.leases.get(scanner_slot(bucket.id()));
                 running.schedule_scan(
                     target,
@@ -274,6 +290,7 @@ impl Replicator {
             _health_checks: spawn(Arc::clone(&link).run_health_checks()),
             link,
             scan: None,
+            retried_for: retry_trigger(target),
         })
     }
 
@@ -322,6 +339,7 @@ impl Replicator {
                 report.stats.pending_replication_count = queue.pending;
                 report.stats.lag_seconds = now.as_secs().saturating_sub(oldest.as_secs());
                 report.stats.overflow_count = queue.dropped;
+                report.stats.dead_letter_count = queue.dead_letters;
             }
             Some(report)
         };
@@ -371,6 +389,59 @@ impl Replicator {
         })
     }
 
+    /// Returns the recent failures of a bucket on one node. Without a node, returns those of all
+    /// nodes, followed by about [`store::QueueReport::LISTED_MAX`] further dead letters per target.
+    ///
+    /// # Errors
+    ///
+    /// Fails if some dead letters cannot be read.
+    pub fn list_failures<'a>(
+        &'a self,
+        name: &'a str,
+        bucket: &'a Bucket,
+        node: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Vec<RecentFailure>, store::Error>> {
+        Box::pin(async move {
+            let mut reports = self.cluster_reports(name).await;
+            reports.retain(|report| node.is_none_or(|node| node == report.node));
+            let mut failures = Vec::new();
+            for target in targets_of(bucket) {
+                let all = reports.iter().flat_map(|report| &report.targets);
+                let own = all.filter(|report| report.arn == target.arn);
+                let recent = own.clone().flat_map(|report| &report.recent_failures);
+                failures.extend(recent.clone().cloned());
+                if node.is_some()
+                    || own
+                        .clone()
+                        .all(|report| report.stats.dead_letter_count == 0)
+                {
+                    continue;
+                }
+                let mut listed: BTreeSet<_> = recent
+                    .map(|failure| (failure.object.clone(), failure.version_id.clone()))
+                    .collect();
+                let selection = QueueSelection {
+                    target: TargetId(target.id),
+                    bucket: None,
+                    only_dead_letters: true,
+                };
+                let queue = self.services.store.queue();
+                for entry in queue.manage(QueueAction::List, selection).await?.listed {
+                    if listed.insert((entry.key.clone(), entry.event.clone())) {
+                        failures.push(RecentFailure {
+                            bucket: name.to_owned(),
+                            object: entry.key,
+                            version_id: entry.event,
+                            reason: UNKNOWN_REASON.to_owned(),
+                            ..RecentFailure::default()
+                        });
+                    }
+                }
+            }
+            Ok(failures)
+        })
+    }
+
     /// Starts listing the versions that are not replicated, as lines of JSON.
     pub fn list_backlog(&self, bucket: Bucket, filter: BacklogFilter) -> mpsc::Receiver<Bytes> {
         let (sender, lines) = mpsc::channel(64);
@@ -388,9 +459,8 @@ impl RunningLink {
     /// On the assigned node, runs the target's scan, or requests the next one when that is due.
     fn schedule_scan(&mut self, target: &RemoteTarget, is_assigned: bool) {
         let now_ms = self.link.services.cluster_state.now().as_millis();
-        let is_due = |ended_ms: u64| now_ms.saturating_sub(ended_ms) >= SCAN_INTERVAL_MS;
-        let scan = target.scan.as_ref();
-        let Some(scan) = scan.filter(|scan| is_assigned && scan.ended_ms.is_none_or(is_due)) else {
+        let has_work = target.running_scan().is_some() || target.is_scan_due(now_ms);
+        let Some(scan) = target.scan.as_ref().filter(|_| is_assigned && has_work) else {
             self.scan = None;
             return;
         };

@@ -1,5 +1,5 @@
 //! The scan that finds the versions that a target may lack: existing objects, those of a resync, and
-//! those whose changes did not fit into the queue.
+//! those whose changes did not fit into the queue or among its dead letters.
 //!
 //! One node per target runs it, and stores its position in the cluster state. It sends nothing
 //! itself. It queues a few versions at a time and polls their receipts, so order and bandwidth are
@@ -90,7 +90,11 @@ impl Candidate {
             let overdue = std::mem::replace(&mut self.next_poll, Instant::now()).elapsed();
             self.waiting_since += overdue.saturating_sub(POLL_INTERVAL_MAX);
             self.outcome = match link.examine(self).await {
-                Err(store::Error::Damaged) => Some(Examined::Failed),
+                // The version has no queue entry, so only another scan can find it.
+                Err(store::Error::Damaged) => {
+                    let is_recorded = link.record_missed(false).await.is_ok();
+                    is_recorded.then_some(Examined::Failed)
+                }
                 outcome => outcome?,
             };
             self.next_poll = Instant::now() + self.poll_backoff.next_delay();

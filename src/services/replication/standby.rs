@@ -20,7 +20,7 @@ use s3_types::S3Error;
 use store::TargetId;
 use tokio::time::{Instant, sleep, timeout};
 
-use self::progress::{StandbyQueue, assess};
+use self::progress::{StandbyQueue, assess, covers_all_slots};
 use self::settings::CopiedSettings;
 use crate::counters::NodeReport;
 use crate::remote::{CHECK_TIMEOUT, connect, unusable, url_of};
@@ -128,12 +128,19 @@ impl Replicator {
         });
         progress.exceptions.extend(copied.exceptions());
         shorten(&mut progress.exceptions);
-        let receipt = exchange_progress(&standby, Some(&progress)).await;
+        // Without all queues, the exceptions may lack dead letters from before the time that was
+        // last reported. Both sites then keep that report.
+        let report = covers_all_slots(&queues, &state).then_some(&progress);
+        let is_reported = report.is_some();
+        let receipt = exchange_progress(&standby, report).await;
         let mut last = self.standby_progress.lock();
         progress.complete_ms = match &receipt {
-            Ok(receipt) => receipt.complete_ms,
-            Err(_) => last.as_ref().and_then(|last| last.complete_ms),
+            Ok(receipt) if is_reported => receipt.complete_ms,
+            _ => last.as_ref().and_then(|last| last.complete_ms),
         };
+        if let (false, Some(last)) = (is_reported, &*last) {
+            progress.exceptions.clone_from(&last.exceptions);
+        }
         if let (Err(_), Some(last)) = (&receipt, &*last) {
             progress.error.clone_from(&last.error);
         }
@@ -186,6 +193,9 @@ impl Replicator {
                 leases: leases.collect(),
                 pending: progress.pending,
                 oldest_ms: progress.oldest.map(|time| time.as_millis()),
+                dead_letters: (progress.dead_letters.iter())
+                    .map(|(target, count)| (target.0, *count))
+                    .collect(),
                 error: failing
                     .find_map(|stats| self.current_error(stats.target))
                     .unwrap_or_default(),

@@ -96,7 +96,7 @@ fn check_due(
     if is_existing && !active.rule.existing_objects {
         return Err(Skip::ExistingObject);
     }
-    // A replica is sent only to fill or restore a site. The daily scan would undo the deletions
+    // A replica is sent only to fill or restore a site. A routine scan would undo the deletions
     // and expirations at the other site of a pair.
     let is_resynced = target
         .resync

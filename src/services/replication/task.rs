@@ -5,8 +5,8 @@ use std::sync::Arc;
 use cluster_state::{Bucket, ClusterState, IndexKey, RemoteTarget};
 use serde::{Deserialize, Serialize};
 use store::{
-    BacklogLimit, Change, ChangeKind, ChangeOrigin, NewEntry, ObjectMetadata, QueueRules, TargetId,
-    WhenFull,
+    BacklogLimit, Change, ChangeKind, ChangeOrigin, NewEntry, ObjectMetadata, PayloadSummary,
+    QueueRules, TargetId, WhenFull,
 };
 use types::{BucketId, NanoTimestamp, RecordHeader, RetentionMode};
 
@@ -18,6 +18,28 @@ pub(crate) struct Task {
     /// The ID of the version.
     pub(crate) version: String,
     pub(crate) cause: Cause,
+}
+
+impl Task {
+    /// Identifies what the task achieves for a key. Of the dead letters with one subject, only the
+    /// latest is kept: each makes the target match the same present state.
+    pub(crate) fn subject(&self, key: &str) -> u64 {
+        let action = match self.cause {
+            Cause::Created | Cause::Scanned => "send".to_owned(),
+            // It may send the tags and lock of a replica back, which the others never do.
+            Cause::Changed => "update".to_owned(),
+            // The time distinguishes the null versions of a key.
+            Cause::Deleted(deletion) => format!("delete-{}", deletion.modified_ns),
+        };
+        let text = format!("{action} {} {key}", self.version);
+        let mut subject = [0; 8];
+        let mut hasher = blake3::Hasher::new();
+        hasher
+            .update(text.as_bytes())
+            .finalize_xof()
+            .fill(&mut subject);
+        u64::from_le_bytes(subject)
+    }
 }
 
 /// The reason for a [`Task`].
@@ -105,6 +127,15 @@ impl QueueRules for ReplicationRules {
             })
         };
         targets_of(bucket).filter_map(entry).collect()
+    }
+
+    /// The summary has the version ID in place of an event, and no bucket: the target implies that.
+    fn summarize(&self, _: TargetId, payload: &[u8]) -> Option<PayloadSummary> {
+        let task: Task = serde_json::from_slice(payload).ok()?;
+        Some(PayloadSummary {
+            bucket: String::new(),
+            event: task.version,
+        })
     }
 
     fn target_name(&self, TargetId(id): TargetId) -> Option<String> {

@@ -11,10 +11,12 @@ use types::{
     SequenceNumber, StorageClass, Timestamp, VersionId, WriteSet,
 };
 
-use crate::decide::{Leftover, Step, hiding_time, may_replace_later, next_step};
+use crate::decide::{
+    Leftover, Step, hiding_time, may_replace_later, may_restore_replica, next_step,
+};
 use crate::standby::progress::{StandbyQueue, assess};
 use crate::status::{Skip, Status, Version};
-use crate::task::{Cause, Deletion, cause_of, limit_for};
+use crate::task::{Cause, Deletion, Task, cause_of, limit_for};
 
 /// When the rule and the standby were added, in Unix milliseconds.
 const ADDED_MS: u64 = 100;
@@ -57,7 +59,8 @@ impl Site {
 
     fn create_bucket(&mut self, name: &str, id: u64, created_ms: u64) {
         self.apply(json!({"CreateBucket":
-            {"name": name, "id": id, "created_ms": created_ms, "object_lock": true}}));
+            {"name": name, "id": id, "created_ms": created_ms, "object_lock": false}}));
+        self.apply(json!({"SetVersioning": {"name": name, "versioning": "Enabled"}}));
     }
 
     fn change(&mut self, change: Value) {
@@ -174,7 +177,7 @@ fn deletion(modified_ms: u64) -> Deletion {
 }
 
 #[test]
-fn replicas_fill_a_new_target_but_the_daily_scan_skips_them() {
+fn replicas_fill_a_new_target_but_a_routine_scan_skips_them() {
     let mut site = Site::new(true);
     assert_eq!(site.status(&replica(50), TARGET), Ok(Status::Pending));
     assert_eq!(site.status(&replica(150), TARGET), Err(Skip::Replica));
@@ -331,6 +334,62 @@ fn standby_is_complete_up_to_the_oldest_change_that_may_be_missing() {
     assert_eq!(site.complete_ms(&idle), Some(500));
     site.change(json!({"RequestScan": {"target": BUCKET, "now_ms": 600}}));
     assert_eq!(site.complete_ms(&idle), None, "the queue has overflowed");
+}
+
+#[test]
+fn dead_letters_of_all_nodes_are_an_exception_to_completeness() {
+    let mut site = Site::new(true);
+    site.finish_scan(BUCKET);
+    let queues = [2, 3].map(|count| StandbyQueue {
+        dead_letters: vec![(BUCKET, count)],
+        ..site.queue(None)
+    });
+    let progress = assess(900, &queues, &site.0, |_| false);
+    assert_eq!(progress.complete_ms, Some(900));
+    assert!(progress.exceptions[0].starts_with("bucket b: 5 changes failed"));
+}
+
+#[test]
+fn removing_a_versioning_exclusion_requests_a_scan() {
+    let mut site = Site::new(true);
+    site.finish_scan(TARGET);
+    let setting = json!({"VersioningExclusions": {"prefixes": ["tmp/"], "folders": false}});
+    site.apply(json!({"SetBucketSetting": {"name": "b", "setting": setting}}));
+    assert!(!site.target(TARGET).is_scan_due(u64::MAX));
+    site.apply(json!({"SetVersioning": {"name": "b", "versioning": "Enabled"}}));
+    assert!(site.target(TARGET).is_scan_due(0));
+}
+
+#[test]
+fn dead_letter_does_not_restore_a_replica_whose_deletion_may_be_in_transit() {
+    for cause in [Cause::Created, Cause::Changed, Cause::Scanned] {
+        let ages_ms = [None, Some(3_600_000), Some(24 * 3_600_000)];
+        assert_eq!(
+            ages_ms.map(|age_ms| may_restore_replica(cause, age_ms)),
+            [cause != Cause::Changed, false, true]
+        );
+    }
+}
+
+#[test]
+fn dead_letter_replaces_only_one_that_has_the_same_effect() {
+    let subject = |key, version: &str, cause| {
+        let version = version.to_owned();
+        Task { version, cause }.subject(key)
+    };
+    assert_eq!(
+        subject("k", "null", Cause::Created),
+        subject("k", "null", Cause::Scanned)
+    );
+    let distinct = std::collections::BTreeSet::from([
+        subject("k", "null", Cause::Created),
+        subject("other", "null", Cause::Created),
+        subject("k", "other", Cause::Created),
+        subject("k", "null", Cause::Changed),
+        subject("k", "null", Cause::Deleted(deletion(1))),
+        subject("k", "null", Cause::Deleted(deletion(2))),
+    ]);
+    assert_eq!(distinct.len(), 6);
 }
 
 #[test]

@@ -48,7 +48,7 @@ enum Kind {
     RemoveTarget(String),
     /// Lists the versions that are not replicated.
     Diff(BacklogFilter),
-    /// Lists the recent failures of one node, or of all.
+    /// Lists the recent failures of one node, or those of all nodes and the dead letters.
     RecentFailures(Option<String>),
 }
 
@@ -133,14 +133,14 @@ impl ReplicationOp {
             }
             Kind::RecentFailures(node) => {
                 let mut lines = Vec::new();
-                let reports = replicator.cluster_reports(name).await;
-                let reports = reports.iter();
-                let reports =
-                    reports.filter(|report| node.as_ref().is_none_or(|node| *node == report.node));
-                for failure in reports
-                    .flat_map(|report| &report.targets)
-                    .flat_map(|target| &target.recent_failures)
-                {
+                let failures = replicator
+                    .list_failures(name, bucket, node.as_deref())
+                    .await;
+                let failures = failures.map_err(|error| {
+                    let message = format!("Failed to list the failed changes: {error}. Try again.");
+                    S3Error::new(ErrorCode::ServiceUnavailable, message)
+                })?;
+                for failure in &failures {
                     lines.extend(to_json(failure)?);
                     lines.push(b'\n');
                 }

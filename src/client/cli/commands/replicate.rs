@@ -54,9 +54,14 @@ pub(crate) enum ReplicateCommand {
     /// Check all versions at a target again, and send those that it lacks.
     #[command(subcommand, alias = "reset")]
     Resync(ResyncCommand),
-    /// List the versions that failed recently, or all that are not replicated.
+    /// List the versions that failed, or all that are not replicated.
     #[command(alias = "diff")]
     Backlog(BacklogArgs),
+    /// Attempt the failed changes again now.
+    Retry {
+        /// ALIAS/BUCKET.
+        path: String,
+    },
     /// Compare the versions, tags and locks of two sites, and optionally repair the second.
     Verify(VerifyArgs),
     /// Copy deleted or lost versions back from a replica, with their IDs and times.
@@ -205,6 +210,7 @@ impl ReplicateCommand {
             Self::Status { nodes, path } => status::show(session, &path, nodes).await,
             Self::Resync(resync) => resync.run(session).await,
             Self::Backlog(backlog) => backlog.run(session).await,
+            Self::Retry { path } => retry(session, &path).await,
             Self::Verify(verify) => verify.run(session).await,
             Self::Restore(restore) => restore.run(session).await,
             Self::Export { path } => {
@@ -278,6 +284,21 @@ async fn list(session: &Session, path: &str, status: Option<&str>) -> Result<(),
         session.output.print(record, text)?;
     }
     Ok(())
+}
+
+async fn retry(session: &Session, path: &str) -> Result<(), Error> {
+    let source = Source::resolve(session, path)?;
+    source.require_rules().await?;
+    for target in source.fetch_targets().await?.0 {
+        // Each update of a target retries its failed changes. This one names no setting to change.
+        let request = source.admin(Method::PUT, "set-remote-target");
+        let request = request.query("update", "true").encrypted_json(&target)?;
+        request.send().await?;
+    }
+    let line = format!("Attempting the failed changes of `{path}` again.");
+    session
+        .output
+        .print(json!({ "op": "retry", "url": path }), line)
 }
 
 impl RemoveArgs {

@@ -15,7 +15,7 @@ type Family = (
 );
 
 #[rustfmt::skip]
-const FAMILIES: [Family; 17] = [
+const FAMILIES: [Family; 18] = [
     ("minio_bucket_replication_sent_count", COUNTER, "Changes replicated to the target.", |target| target.stats.replication_count),
     ("minio_bucket_replication_sent_bytes", COUNTER, "Bytes of the versions sent to the target.", |target| target.stats.completed_replication_size),
     ("minio_bucket_replication_total_failed_count", COUNTER, "Failed attempts.", |target| target.stats.failed.totals.count),
@@ -30,7 +30,8 @@ const FAMILIES: [Family; 17] = [
     ("sarsen_bucket_replication_overflow_total", COUNTER, "Changes that did not fit into the queue.", |target| target.stats.overflow_count),
     ("sarsen_bucket_replication_target_online", GAUGE, "1 if this node reaches the target.", |target| target.is_online.into()),
     ("sarsen_bucket_replication_scan_running", GAUGE, "1 while a scan looks for versions that the target lacks.", |target| target.is_scanning.into()),
-    ("sarsen_bucket_replication_failed_versions", GAUGE, "Versions that failed in the last scan; at least 1 if one has failed since.", |target| target.missed.versions),
+    ("sarsen_bucket_replication_dead_letters", GAUGE, "Failed changes that are kept for another attempt.", |target| target.stats.dead_letter_count),
+    ("sarsen_bucket_replication_failed_versions", GAUGE, "1 if versions have failed that only a scan can find again.", |target| target.missed.versions),
     ("sarsen_bucket_replication_missed_deletions", GAUGE, "1 if the target may have missed the deletion of a version.", |target| target.missed.deletions.into()),
     ("sarsen_bucket_replication_skipped_versions", GAUGE, "Versions that the latest scan found no rule to send.", |target| target.skipped),
 ];

@@ -1,6 +1,6 @@
 //! Determines the time up to which a standby is complete. This module is pure.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin_types::standby::SiteProgress;
 use cluster_state::State;
@@ -15,15 +15,25 @@ pub(crate) struct StandbyQueue {
     pub(crate) pending: u64,
     /// The time of its oldest undelivered change, in Unix milliseconds.
     pub(crate) oldest_ms: Option<u64>,
+    /// The IDs of the targets that have dead letters, and their number.
+    pub(crate) dead_letters: Vec<(u64, u64)>,
     /// The cause of a recent failure.
     pub(crate) error: String,
+}
+
+/// Returns whether each slot was reported under its current lease.
+pub(crate) fn covers_all_slots(queues: &[StandbyQueue], state: &State) -> bool {
+    let loaded: BTreeSet<_> = queues.iter().flat_map(|queue| &queue.leases).collect();
+    let mut leases = (0..).zip(state.leases.iter().map(|lease| lease.epoch().as_u64()));
+    !state.leases.is_empty() && leases.all(|lease| loaded.contains(&lease))
 }
 
 /// Combines the nodes' queues with the scans of the buckets.
 ///
 /// The settings were read after `started_ms`, then the queues, and `state` last. A change that was
-/// acknowledged before that time and is not delivered is therefore in a queue, or has left a scan or
-/// a missed change in `state`. `is_excluded` selects the buckets that are not copied.
+/// acknowledged before that time and is not delivered is therefore in a queue or a dead letter, or
+/// has left a scan or a missed change in `state`. `is_excluded` selects the buckets that are not
+/// copied.
 pub(crate) fn assess(
     started_ms: u64,
     queues: &[StandbyQueue],
@@ -39,9 +49,11 @@ pub(crate) fn assess(
             progress.error.clone_from(&queue.error);
         }
     }
-    let loaded: BTreeSet<_> = queues.iter().flat_map(|queue| &queue.leases).collect();
-    let mut leases = (0..).zip(state.leases.iter().map(|lease| lease.epoch().as_u64()));
-    if state.leases.is_empty() || !leases.all(|lease| loaded.contains(&lease)) {
+    let mut dead_letters: BTreeMap<u64, u64> = BTreeMap::new();
+    for (target, count) in queues.iter().flat_map(|queue| &queue.dead_letters) {
+        *dead_letters.entry(*target).or_default() += count;
+    }
+    if !covers_all_slots(queues, state) {
         complete_ms = 0;
         progress.error = "some nodes have not reported their queues".to_owned();
     }
@@ -53,6 +65,11 @@ pub(crate) fn assess(
             progress.scanned += target
                 .and_then(|target| target.running_scan())
                 .map_or(0, |scan| scan.scanned);
+        }
+        if let Some(count) = target.and_then(|target| dead_letters.get(&target.id)) {
+            progress.exceptions.push(format!(
+                "bucket {name}: {count} changes failed; `replicate backlog` lists them"
+            ));
         }
         let missed = target.map(|target| target.missed).unwrap_or_default();
         if missed.versions > 0 {

@@ -151,6 +151,7 @@ fn format_target(target: &BucketTarget, stats: &TargetStats) -> String {
             "Errors:",
             format!("{minute} in last 1 minute; {hour} in last 1hr; {total} since uptime"),
         ),
+        ("Failed:", format_dead_letters(stats.dead_letter_count)),
         ("Missed:", format_missed(target)),
         ("Last Error:", stats.last_error.clone()),
     ];
@@ -164,6 +165,13 @@ fn format_target(target: &BucketTarget, stats: &TargetStats) -> String {
         target.target_bucket,
         rows.join("\n")
     )
+}
+
+fn format_dead_letters(count: u64) -> String {
+    match count {
+        0 => String::new(),
+        _ => format!("{count} changes, kept for a retry (see `replicate backlog`)"),
+    }
 }
 
 fn format_missed(target: &BucketTarget) -> String {
@@ -290,6 +298,7 @@ impl BacklogArgs {
                 let node = failure.node_name;
                 let id = failure.version_id;
                 let key = failure.object;
+                let node = if node.is_empty() { "-" } else { &node };
                 format!("{node} {id} {key}: {}", failure.reason)
             };
             session.output.print(record, line)?;
