@@ -9,7 +9,7 @@ from harness import PASSWORD, SECRET, USER, Server, assert_error
 from harness.browser import run_shell
 from harness.iam import new_user
 from harness.object_lock import put_version
-from harness.replication import Sites, wait_equal, wait_idle
+from harness.replication import Sites, add_rule, reject_null_version, wait_equal, wait_for_status, wait_idle
 from harness.s3 import versioned_bucket
 
 
@@ -69,6 +69,22 @@ def test_rule_is_added_resynced_and_removed(server, target, console):
     assert_error("ReplicationConfigurationNotFoundError", s3.get_bucket_replication, Bucket=bucket)
     run_shell(server, command.replace("SECRET_KEY", PASSWORD))
     assert s3.get_bucket_replication(Bucket=bucket)["ReplicationConfiguration"]["Rules"][0]["ID"] == "offsite"
+
+
+def test_failed_change_is_listed_and_retried(server, target, console):
+    s3, remote = server.client(), target.client()
+    bucket, replica = versioned_bucket(server, s3), versioned_bucket(target, remote)
+    add_rule(server, bucket, target, replica)
+    wait_idle(server, bucket)
+    version = reject_null_version(server, target, bucket, replica, "rejected")
+    console.goto(f"/bucket/replication?bucket={bucket}")
+    console.expect_text("1 change failed")
+    expect(console.row("rejected")).to_contain_text("later null version")
+    console.audit("bucket-replication-failed")
+    remote.delete_object(**{**version, "Bucket": replica})
+    console.click("Retry failed")
+    console.submit("Retry changes")
+    wait_for_status(s3, version, "COMPLETED")
 
 
 def test_standby_shows_its_completeness_and_is_promoted(server, target, console):

@@ -1,10 +1,11 @@
 /** Replication rules, remote targets and their status. */
-import { admin, s3 } from "../../api/client";
+import { admin, adminStream, s3 } from "../../api/client";
 import { ignoreStatus } from "../../api/error";
 import { childText, children, escapeXml, mergeXml, otherChildren, xmlRecord } from "../../api/xml";
 import type { Pair } from "../../api/objects";
 import type {
   BucketTarget,
+  RecentFailure,
   ReplicationMetrics,
   ResyncInfo,
   ResyncTarget,
@@ -124,6 +125,20 @@ export function setConnection(bucket: string, target: BucketTarget, connection: 
 export function setBandwidth(bucket: string, target: BucketTarget, bandwidthlimit: number) {
   const query = { bucket, update: "true", bandwidth: "true" };
   return admin("PUT", "set-remote-target", { query, json: { ...target, bandwidthlimit } });
+}
+
+/** Each update of a target retries its failed changes. This one names no setting to change. */
+export function retryFailed(bucket: string, target: BucketTarget) {
+  return admin("PUT", "set-remote-target", { query: { bucket, update: "true" }, json: target });
+}
+
+/** Returns the failed changes of all targets of a bucket. */
+export async function fetchFailures(bucket: string, signal: AbortSignal) {
+  const failures: RecentFailure[] = [];
+  await adminStream("GET", "replication/mrf", { query: { bucket }, signal }, (failure) =>
+    failures.push(failure),
+  );
+  return failures;
 }
 
 export function startResync(bucket: string, arn: string) {

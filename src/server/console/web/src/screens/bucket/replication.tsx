@@ -38,9 +38,11 @@ import {
   type Rule,
   addTarget,
   changeRules,
+  fetchFailures,
   fetchOverview,
   fetchRules,
   removeUnusedTarget,
+  retryFailed,
   setBandwidth,
   setConnection,
   startResync,
@@ -86,10 +88,46 @@ export function Replication({ bucket }: { bucket: string }) {
                 scan={scans.find((scan) => scan.arn === target.arn)}
               />
             ))}
+            {may("admin:ReplicationDiff", { bucket }) && (
+              <FailureTable
+                bucket={bucket}
+                count={targets.reduce(
+                  (sum, { arn }) => sum + (stats[arn]?.deadLetterCount ?? 0),
+                  0,
+                )}
+              />
+            )}
           </>
         )}
       </Async>
     </>
+  );
+}
+
+/** Reading the list is costly, so it is fetched only when the number of dead letters changes. */
+function FailureTable({ bucket, count }: { bucket: string; count: number }) {
+  const query = useQuery(
+    async (signal) => (count ? fetchFailures(bucket, signal) : []),
+    [bucket, count],
+  );
+  if (!count) return null;
+  return (
+    <Card title="Failed changes">
+      <Async query={query}>
+        {(failures) => (
+          <Table
+            label="Failed changes"
+            rows={failures.map((failure, index) => ({ ...failure, index }))}
+            rowKey={(failure) => String(failure.index)}
+            columns={[
+              { header: "Key", cell: (failure) => visible(failure.object) },
+              { header: "Version", cell: (failure) => failure.versionId, optional: true },
+              { header: "Reason", cell: (failure) => visible(failure.reason) },
+            ]}
+          />
+        )}
+      </Async>
+    </Card>
   );
 }
 
@@ -175,6 +213,16 @@ function TargetCard(props: {
       ),
       onSubmit: () => startResync(bucket, target.arn),
     });
+  const retry = () =>
+    confirmAction({
+      title: "Retry the failed changes?",
+      message: `They are sent to ${describeTarget(target)} again now, including deletions.`,
+      submitLabel: "Retry changes",
+      success: "Retry started",
+      command: command("replicate", "retry", `${ALIAS}/${bucket}`),
+      onSubmit: () => retryFailed(bucket, target),
+    });
+  const deadLetters = stats?.deadLetterCount ?? 0;
   const limit = target.bandwidthlimit ? ` of ${formatBytes(target.bandwidthlimit)}/s` : "";
   return (
     <Card
@@ -191,6 +239,11 @@ function TargetCard(props: {
           >
             Edit target
           </Button>
+          {(deadLetters > 0 || target.failedVersions > 0) && (
+            <Button hidden={!may("admin:SetBucketTarget", { bucket })} onClick={retry}>
+              Retry failed
+            </Button>
+          )}
           {scan && (
             <Button icon={RefreshCw} onClick={resync}>
               Resync
@@ -199,6 +252,11 @@ function TargetCard(props: {
         </>
       }
     >
+      {deadLetters > 0 && (
+        <Notice tone="warning" title={`${plural(deadLetters, "change")} failed`}>
+          Failed changes are retried at least once a day.
+        </Notice>
+      )}
       {(target.failedVersions > 0 || target.missedDeletions) && (
         <Notice tone="warning" title="The target has missed changes">
           {target.failedVersions > 0 &&
