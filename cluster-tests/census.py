@@ -354,7 +354,12 @@ class Drive:
     def __init__(self, path, secret):
         self.path, self.damage, self.records, self.generations = path, [], {}, {}
         self.segments, self.used_files = {}, set()
-        self.derive_keys(read_identity(path), secret)
+        identity = read_identity(path)
+        self.derive_keys(identity, secret)
+        index = os.path.join(path, "index")
+        if link := identity.get("metadata"):
+            index = os.path.join(link["path"], identity["drive"])
+        self.runs_dir = os.path.join(index, "runs")
         if os.path.exists(os.path.join(path, "sarsen.share")):
             self.guard("secret share", read_shares, path)
         self.table, self.tail = {}, {}
@@ -437,7 +442,7 @@ class Drive:
     # Runs
 
     def read_run(self, run):
-        data = self.file("index", "runs", f"{run['id']:016x}.run")
+        data = read_file(os.path.join(self.runs_dir, f"{run['id']:016x}.run"))
         number = struct.pack("<Q", run["id"])
         root = self.key("sarsen drive index run v1")
         key = keyed_hash(root, b"run." + number)

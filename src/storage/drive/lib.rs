@@ -63,8 +63,8 @@ pub use engine::{
 };
 pub use failpoint::Failpoints;
 pub use files::{
-    BootstrapFile, DriveFormat, FormatError, PathState, format, inspect, inspect_unused,
-    measure_speed, precreated_buckets, unformat,
+    BootstrapFile, DriveFormat, FormatError, MetadataDir, MetadataLink, MetadataState, PathState,
+    format, inspect, inspect_metadata, inspect_unused, measure_speed, precreated_buckets, unformat,
 };
 pub use format_level::{FormatLevel, TooNew, TooOld};
 pub use heal_watermarks::HealWatermarks;

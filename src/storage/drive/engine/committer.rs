@@ -488,7 +488,7 @@ impl Committer {
             .append(buffer, &peers)
             .map_err(|error| from_io(&error))?;
         // If the drive's path now leads to another directory, a restart would not find this write.
-        self.shared.root.check_attached()?;
+        self.shared.check_attached()?;
         *self.shared.peers.lock() = peers;
         self.bytes_since_freeze += buffer.len() as u64;
         let counters = &self.shared.counters;

@@ -475,7 +475,8 @@ fn move_bytes(shared: &EngineState) -> usize {
 fn has_space(shared: &EngineState, merged: &[RunMeta]) -> bool {
     let bytes: u64 = merged.iter().map(|run| run.bytes).sum();
     let copies = 1 + u64::from(shared.is_standalone());
-    shared
+    let holder = shared.kv_engine().map_or(shared, |kv| &kv.shared);
+    holder
         .root
         .space()
         .is_ok_and(|space| copies * bytes < space.free)

@@ -56,6 +56,7 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>) {
             });
         }
         check_disk(checkpointer);
+        shared.record_kv_position();
         zero_fill_spares(checkpointer);
         if shared
             .tasks
@@ -94,10 +95,13 @@ pub(super) fn flush_all(checkpointer: &Checkpointer) -> bool {
     let tasks = &checkpointer.shared.tasks;
     let mut flushed = Ok(());
     while flushed.is_ok() && tasks.with_state(|tasks| !tasks.frozen.is_empty()) {
-        flushed = checkpointer
-            .shared
-            .reserve
-            .retry_if_full(|| flush_one(checkpointer));
+        let shared = &checkpointer.shared;
+        // The reserve is on the drive, so releasing it frees nothing in the metadata directory.
+        flushed = if shared.is_metadata_dir_full() {
+            flush_one(checkpointer)
+        } else {
+            shared.reserve.retry_if_full(|| flush_one(checkpointer))
+        };
     }
     if flushed.is_ok() && tasks.with_state(|tasks| tasks.manifest_due) {
         flushed = checkpointer
@@ -222,6 +226,8 @@ pub(super) fn check_disk(checkpointer: &Checkpointer) {
     if shared.root.is_read_only() == Ok(true) {
         shared.health.set_read_only();
     }
+    // A failure has taken the drive offline.
+    let _ = shared.check_external();
     let Ok(space) = shared.measure_space() else {
         return;
     };
@@ -230,7 +236,8 @@ pub(super) fn check_disk(checkpointer: &Checkpointer) {
     // Hysteresis: a full drive needs twice the minimum before it accepts data again.
     let enough = space.free > if full { 2 * min_free } else { min_free }
         && space.inodes_free > MIN_FREE_INODES;
-    shared.health.set_full(!enough || shared.is_low_on_space());
+    let is_full = !enough || shared.is_low_on_space() || shared.is_metadata_dir_full();
+    shared.health.set_full(is_full);
     shared.health.log_space(&space);
     shared.segments.adapt_to_free_space(space.free);
     // Restore a released reserve before it is needed again, and adapt it to the log's size.

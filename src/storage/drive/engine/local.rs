@@ -27,7 +27,7 @@ use super::segment::{MAX_ENTRY_LEN, TARGET_SPARES};
 use super::shared::{EngineState, TaskState};
 use super::stats::{Counters, Stats};
 use super::watermarks::known_positions;
-use super::{compactor, flusher, salvage, usage, verifier};
+use super::{compactor, external, flusher, salvage, usage, verifier};
 use crate::api::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
     RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status, WatermarkUpdate,
@@ -74,6 +74,28 @@ impl LocalDrive {
     pub fn open(path: &Path, expected: &Identity, options: &Options) -> Result<Self, Error> {
         let span = tracing::error_span!("drive", path = %path.display());
         let _guard = span.enter();
+        let drive = Self::start(path, expected, options)?;
+        let shared = &drive.shared;
+        let can_move = shared.external.is_none()
+            && !shared.is_standalone()
+            && shared.health.check_write().is_ok();
+        let Some(dir) = options.metadata_dir.as_ref().filter(|_| can_move) else {
+            return Ok(drive);
+        };
+        if let Err(error) = external::move_to(&drive, dir, options) {
+            tracing::error!(%error, "failed to move the index to the metadata directory; the next start retries");
+        }
+        let has_lost_files = drive.take_lost_files();
+        drive.abandon();
+        let drive = Self::start(path, expected, options)?;
+        if has_lost_files {
+            drive.shared.root.set_lost_files();
+        }
+        Ok(drive)
+    }
+
+    /// Recovers the drive and starts its threads.
+    fn start(path: &Path, expected: &Identity, options: &Options) -> Result<Self, Error> {
         let opened = open(path, expected, options)?;
         let shared = opened.shared;
         let limits = options.limits.clone();
@@ -117,6 +139,7 @@ impl LocalDrive {
         } else if writable && drive.shared.segments.spare_count() < TARGET_SPARES {
             drive.reclaim_log_space();
         }
+        external::verify(&drive.shared)?;
         if writable {
             // A full drive must report that from the first request on.
             flusher::check_disk(&drive.checkpointer);
@@ -174,7 +197,11 @@ impl LocalDrive {
     /// Flushes the index and stops the drive, so that the next startup has nothing to replay.
     /// Blocks. Later writes are rejected.
     pub fn close(&self) {
+        if let Some(kv) = self.shared.kv_engine() {
+            kv.close();
+        }
         if self.shared.health.check_write().is_ok() {
+            self.shared.record_kv_position();
             let (reply_tx, written) = oneshot::channel();
             self.shared.queue.push(Job::Sync(Force::No, reply_tx));
             // If the committer has stopped, there is nothing to flush.
@@ -344,9 +371,15 @@ impl LocalDrive {
         drop(self);
         // Drop the last reference on this thread. Waiting for another thread to drop it could
         // return before the directory lock is released.
-        while let Err(still_shared) = Arc::try_unwrap(shared) {
-            shared = still_shared;
+        let state = loop {
+            match Arc::try_unwrap(shared) {
+                Ok(state) => break state,
+                Err(still_shared) => shared = still_shared,
+            }
             thread::sleep(Duration::from_millis(10));
+        };
+        if let Some(external) = state.external {
+            external.kv.abandon();
         }
         position
     }
@@ -356,8 +389,14 @@ impl LocalDrive {
         self.shared.root.device()
     }
 
+    /// Like [`Self::device`], for the metadata directory. `None` if the drive uses none.
+    pub fn metadata_device(&self) -> Option<u64> {
+        self.shared.kv_engine().map(Self::device)
+    }
+
     /// Returns a snapshot of the drive's metrics.
     pub fn stats(&self) -> Stats {
+        let kv = self.shared.kv_engine().map(Self::stats).unwrap_or_default();
         let counters = &self.shared.counters;
         let tree = self.shared.tree();
         let segments = self.shared.segments.all();
@@ -369,7 +408,7 @@ impl LocalDrive {
             commits: Counters::read(&counters.commits),
             log_bytes_written: Counters::read(&counters.log_bytes_written),
             queue_depth: self.shared.queue.depth() as u64,
-            entries: in_runs + in_tables as u64,
+            entries: in_runs + in_tables as u64 + kv.entries,
             runs: tree.runs.len() as u64,
             blocks_visited: tree.runs.iter().map(|run| run.blocks_visited()).sum(),
             log_bytes: segments.iter().map(|segment| segment.len).sum(),
@@ -380,14 +419,16 @@ impl LocalDrive {
             committer_reads: Counters::read(&counters.committer_reads),
             index_memory: tree.resident_bytes() as u64,
             index_memory_budget: self.limits.cache_bytes as u64,
-            corrupt_reads: Counters::read(&counters.corrupt_reads),
+            corrupt_reads: Counters::read(&counters.corrupt_reads) + kv.corrupt_reads,
             repairs: self.shared.root.repairs() + self.shared.segments.repairs(),
-            timeouts: Counters::read(&counters.timeouts),
+            timeouts: Counters::read(&counters.timeouts) + kv.timeouts,
             read_latency: counters.read_latency.mean(Instant::now()),
             write_latency: counters.write_latency.mean(Instant::now()),
             disk_total: Counters::read(&counters.disk_total),
             disk_free: Counters::read(&counters.disk_free),
             inodes_free: Counters::read(&counters.inodes_free),
+            metadata_total: kv.disk_total,
+            metadata_free: kv.disk_free,
         }
     }
 
@@ -658,7 +699,14 @@ impl Drive for LocalDrive {
     }
 
     fn status(&self) -> Status {
-        self.shared.health.status()
+        // A failure has taken the drive offline.
+        let _ = self.shared.check_external();
+        match self.shared.kv_engine() {
+            Some(kv) if kv.shared.health.is_hung() && !self.is_failed() => {
+                Status::Offline(Arc::from("the metadata directory is not responding"))
+            }
+            _ => self.shared.health.status(),
+        }
     }
 
     fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
@@ -785,11 +833,31 @@ impl Drive for LocalDrive {
         {
             return ready_error(Error::Io(std::io::ErrorKind::InvalidInput));
         }
-        self.submit_write(|reply_tx| Job::Meta(writes, reply_tx))
+        let Some(kv) = self.shared.kv_engine() else {
+            return self.submit_write(|reply_tx| Job::Meta(writes, reply_tx));
+        };
+        let checked = self.shared.check_external();
+        match checked.and_then(|()| self.shared.health.check_write()) {
+            Ok(()) => kv.meta_write(writes),
+            Err(error) => ready_error(error),
+        }
     }
 
     fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
-        self.submit_read(move |shared| shared.read_meta(&prefix))
+        let Some(kv) = self.shared.kv_engine() else {
+            return self.submit_read(move |shared| shared.read_meta(&prefix));
+        };
+        if let Err(error) = self.shared.health.check() {
+            return ready_error(error);
+        }
+        kv.submit_read(move |shared| {
+            let found = shared.read_meta(&prefix)?;
+            // The engine marks itself before it discards damaged records.
+            match shared.health.rebuild_state() {
+                RebuildState::InSync => Ok(found),
+                RebuildState::Rebuilding => Err(Error::Offline(external::DAMAGED.into())),
+            }
+        })
     }
 
     fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {

@@ -16,6 +16,9 @@ mod crash_tests;
 #[cfg(test)]
 mod disk_full_tests;
 mod entry;
+mod external;
+#[cfg(test)]
+mod external_tests;
 mod file_sample;
 mod flusher;
 #[cfg(feature = "fuzz")]

@@ -14,6 +14,7 @@ use super::batch::{Batch, HEADER_LEN};
 use super::checkpoint::{Checkpointer, run_path, runs_directory, sync_directory};
 use super::committer::{CommitterInit, PruneQueue};
 use super::entry::{self, Entry, RebuildState};
+use super::external::{ExternalMetadata, check_may_rebuild};
 use super::health::Health;
 use super::index_value;
 use super::keys;
@@ -34,8 +35,8 @@ use super::watermarks::Watermarks;
 use crate::api::{Error, Identity};
 use crate::encryption::DriveKeys;
 use crate::failpoint::Failpoints;
-use crate::files::{DriveRoot, MountMode, ShardFiles};
-use crate::index::{BlockCache, Memtable, Run, RunKeys, copy_path};
+use crate::files::{DriveRoot, MetadataDir, MountMode, ShardFiles};
+use crate::index::{BlockCache, Memtable, Run, RunKeys, RunMeta, copy_path};
 use crate::os_error::from_io;
 use crate::record_key::RecordKey;
 
@@ -75,6 +76,7 @@ struct ReplayedRecord {
 /// The files of a drive, which recovery passes on to the engine.
 struct OpenedFiles {
     root: DriveRoot,
+    external: Option<ExternalMetadata>,
     shards: Arc<ShardFiles>,
     segments: Segments,
     reserve: SpaceReserve,
@@ -92,17 +94,21 @@ pub(super) fn open(
     let keys = root.drive_format().keys(&options.secret);
     let keys =
         keys.ok_or_else(|| Error::Offline("the drive is encrypted with another secret".into()))?;
+    let external = ExternalMetadata::open(&root, options)?;
     let writable = is_writable(&root, options);
     let failpoints = options.failpoints.for_drive(expected.drive_index);
     let shards = ShardFiles::open(&root, &keys)?.with_open_file_limit(options.limits.open_files);
     let shards = Arc::new(shards.with_failpoints(failpoints.clone()));
     options.record_progress();
     let index = path.join("index");
-    let runs = runs_directory(&index);
+    let runs = match &external {
+        Some(external) => external.runs.clone(),
+        None => runs_directory(&index),
+    };
     // Read errors at startup are not treated as corruption. An offline drive can be retried,
     // whereas discarding unreadable data loses it permanently.
     let io = |error: io::Error| from_io(&error);
-    let segments = open_log(&root, &index, options).map_err(io)?;
+    let segments = open_log(&root, &index, &runs, options).map_err(io)?;
     let ids = segments.list(writable).map_err(io)?;
     options.record_progress();
     let mut manifests = ManifestStore::new(&index, &keys);
@@ -117,6 +123,9 @@ pub(super) fn open(
     if writable && (manifest.generation == 0 || damage.is_some()) {
         manifest.generation += 1;
         reserve.retry_if_full(|| manifests.write(&manifest, &failpoints).map_err(io))?;
+    }
+    if let Some(dir) = options.metadata_dir.as_ref().filter(|_| external.is_some()) {
+        check_external_runs(dir, &runs, &mut manifest)?;
     }
     let mut state = RecoveryState::from_manifest(&manifest, &keys);
     let cache = Arc::new(BlockCache::new(options.limits.cache_bytes));
@@ -163,6 +172,7 @@ pub(super) fn open(
     state.update_live_bytes(&segments);
     let files = OpenedFiles {
         root,
+        external,
         shards,
         segments,
         reserve,
@@ -226,16 +236,21 @@ fn refresh_manifests(
     }
 }
 
-/// Creates the subdirectories of `index` and opens the log directory.
-fn open_log(root: &DriveRoot, index: &Path, options: &Options) -> io::Result<Segments> {
+/// Creates the directories of the log and the runs, and opens the former.
+fn open_log(
+    root: &DriveRoot,
+    index: &Path,
+    runs: &Path,
+    options: &Options,
+) -> io::Result<Segments> {
     let log = index.join("log");
-    let runs = runs_directory(index);
     let writable = is_writable(root, options);
     if writable {
         fs::create_dir_all(&log)?;
-        fs::create_dir_all(&runs)?;
+        fs::create_dir_all(runs)?;
         // A process that crashed may have left directory entries unsynced.
-        for directory in [index, &log, &runs] {
+        let other_parent = runs.parent().filter(|parent| *parent != index);
+        for directory in [index, &log, runs].into_iter().chain(other_parent) {
             sync_directory(directory)?;
         }
     }
@@ -267,6 +282,28 @@ fn load_manifest(
         }
         LoadedManifest::Missing => fallback(0, "the manifest is missing"),
     })
+}
+
+/// Fails if runs are missing from the metadata directory, unless the drive may be rebuilt.
+fn check_external_runs(
+    dir: &MetadataDir,
+    runs: &Path,
+    manifest: &mut Manifest,
+) -> Result<(), Error> {
+    let is_missing = |run: &&RunMeta| matches!(run_path(runs, run.id).try_exists(), Ok(false));
+    let missing = manifest.runs.iter().filter(is_missing).count();
+    if missing == 0 {
+        return Ok(());
+    }
+    check_may_rebuild(dir)?;
+    if missing == manifest.runs.len() {
+        // No index entry refers to these segments now, so nothing else would make them garbage.
+        manifest
+            .segments
+            .iter_mut()
+            .for_each(|segment| segment.live = 0);
+    }
+    Ok(())
 }
 
 /// Opens the manifest's runs. Damaged or missing runs are removed from `manifest` and reported in
@@ -589,6 +626,7 @@ impl RecoveryState {
         EngineState {
             drive: identity.drive,
             root: files.root,
+            external: files.external,
             shards: files.shards,
             segments: Arc::new(files.segments),
             reserve: files.reserve,

@@ -8,7 +8,7 @@ use super::entry::RebuildState;
 use super::sizing::MAX_SEGMENT_LEN;
 use crate::encryption::Secret;
 use crate::failpoint::Failpoints;
-use crate::files::MAX_OPEN_FILES;
+use crate::files::{MAX_OPEN_FILES, MetadataDir};
 use crate::upload_pool::UploadPool;
 
 /// The upload memory of a process in bytes, if its memory limit allows: this much, plus
@@ -143,6 +143,9 @@ pub struct Options {
     pub expected_position: u64,
     /// What to do about damage that no other drive can repair.
     pub on_damage: DamagePolicy,
+    /// The directory for the index runs and the metadata KV. Opening moves them there, except from
+    /// a standalone or read-only drive. The drive cannot be opened without it afterwards.
+    pub metadata_dir: Option<MetadataDir>,
     /// Crash test failpoints, shared by all drives of a process.
     pub failpoints: Failpoints,
     /// Increases with each step of opening, which distinguishes a slow drive from a hung one.
@@ -158,6 +161,7 @@ impl Options {
             initial_state: RebuildState::InSync,
             expected_position: 0,
             on_damage: DamagePolicy::Refuse,
+            metadata_dir: None,
             failpoints: Failpoints::default(),
             progress: Arc::default(),
         }

@@ -9,6 +9,7 @@ use parking_lot::{Condvar, Mutex, RwLock};
 use types::{DataId, DriveId, Epoch, SequenceNumber, Slot};
 
 use super::batch::MAX_PEERS;
+use super::external::ExternalMetadata;
 use super::health::Health;
 use super::index_value::{IndexValue, LogLocation, decode_header};
 use super::keys;
@@ -38,6 +39,8 @@ pub(super) struct EngineState {
     pub(super) drive: DriveId,
     /// The root directory.
     pub(super) root: DriveRoot,
+    /// What is in the metadata directory, if the drive uses one.
+    pub(super) external: Option<ExternalMetadata>,
     /// The shard files.
     pub(super) shards: Arc<ShardFiles>,
     /// The log segments.
@@ -390,9 +393,13 @@ impl EngineState {
 
     /// See [`LocalDrive::check_files`](super::LocalDrive::check_files).
     pub(super) fn check_files(&self) -> Result<(), Error> {
+        if let Some(kv) = self.kv_engine() {
+            // A failure takes the KV engine offline, which `check_external` reports.
+            let _ = kv.shared.check_files();
+        }
         let result = self
-            .root
-            .check_attached()
+            .check_external()
+            .and_then(|()| self.root.check_attached())
             .and_then(|()| self.check_linked());
         if let Err(Error::Offline(reason)) = &result {
             self.health.mark_failed(reason);

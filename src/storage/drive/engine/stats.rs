@@ -59,6 +59,10 @@ pub struct Stats {
     pub disk_free: u64,
     /// Available inodes.
     pub inodes_free: u64,
+    /// Like `disk_total`, for the metadata directory. 0 if the drive uses none.
+    pub metadata_total: u64,
+    /// Available bytes in the metadata directory.
+    pub metadata_free: u64,
 }
 
 /// The counters behind [`Stats`].

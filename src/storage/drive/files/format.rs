@@ -127,6 +127,7 @@ fn format_locked(
         mounted,
         key_check: secret.key_check_value(identity),
         level: FormatLevel::BASELINE,
+        metadata: None,
     };
     BootstrapFile::SecretShare.set(root, share).map_err(io)?;
     populate(root, &formatted).map_err(io)?;

@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use types::{DeploymentId, DriveId, Geometry};
 
 use super::inspect::PathState::{self, Damaged};
+use super::metadata_dir::MetadataLink;
 use crate::api::Identity;
 use crate::encryption::{DriveKeys, MAC_LEN, Secret};
 use crate::format_level::{FormatLevel, SUPPORTED_LEVEL, TooNew};
@@ -36,6 +37,8 @@ pub struct DriveFormat {
     pub key_check: [u8; MAC_LEN],
     /// The highest format level of anything that the drive may hold.
     pub level: FormatLevel,
+    /// Where the index runs and the metadata KV are, unless they are on the drive.
+    pub metadata: Option<Box<MetadataLink>>,
 }
 
 /// The fields of the file, in the order in which they are written.
@@ -53,6 +56,16 @@ struct IdentityJson {
     parity: u8,
     mounted: bool,
     check: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    metadata: Option<MetadataJson>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct MetadataJson {
+    path: String,
+    mounted: bool,
+    id: String,
 }
 
 /// The fields that keep their meaning in every format.
@@ -96,6 +109,11 @@ impl DriveFormat {
             parity: self.geometry.parity() as u8,
             mounted: self.mounted,
             check: format!("{:032x}", u128::from_be_bytes(self.key_check)),
+            metadata: self.metadata.as_ref().map(|link| MetadataJson {
+                path: link.path.clone(),
+                mounted: link.mounted,
+                id: link.id.to_string(),
+            }),
         };
         let json = serde_json::to_string_pretty(&document).expect("plain fields always serialise");
         let body = json.strip_suffix("\n}").unwrap_or(&json);
@@ -157,12 +175,21 @@ impl DriveFormat {
             drive_index: document.index,
         };
         let check = u128::from_str_radix(&document.check, 16).ok()?;
+        let metadata = match &document.metadata {
+            Some(link) => Some(Box::new(MetadataLink {
+                path: link.path.clone(),
+                mounted: link.mounted,
+                id: DriveId::parse(&link.id).ok()?,
+            })),
+            None => None,
+        };
         (usize::from(identity.drive_index) < geometry.drives()).then_some(Self {
             identity,
             geometry,
             mounted: document.mounted,
             key_check: check.to_be_bytes(),
             level: document.level,
+            metadata,
         })
     }
 }
@@ -197,6 +224,7 @@ pub(super) mod tests {
             geometry: Geometry::new(2, 2).unwrap(),
             mounted: false,
             level: FormatLevel::BASELINE,
+            metadata: None,
         }
     }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use rustix::fs::Stat;
 use rustix::io::Errno;
 
@@ -14,6 +15,7 @@ use super::format;
 use super::fs_util;
 use super::identity::{self, DriveFormat};
 use super::inspect::{self, INDEX, PathState, RootHandles};
+use super::metadata_dir::MetadataLink;
 use crate::api::{Error, Identity};
 use crate::format_level::{FormatLevel, SUPPORTED_LEVEL, TooNew};
 use crate::os_error::from_errno;
@@ -55,6 +57,8 @@ pub(crate) struct DriveRoot {
     formatted: DriveFormat,
     /// The format level in the identity file. It changes only while that file is locked.
     level: AtomicU8,
+    /// The link in the identity file.
+    metadata: Mutex<Option<Box<MetadataLink>>>,
     access: MountMode,
     device: u64,
     inode: u64,
@@ -92,6 +96,7 @@ impl DriveRoot {
             path: path.to_owned(),
             handles,
             level: AtomicU8::new(formatted.level.0),
+            metadata: Mutex::new(formatted.metadata.clone()),
             formatted,
             access,
             device,
@@ -113,7 +118,8 @@ impl DriveRoot {
     /// Restores both copies of the identity and, on a standalone drive, of the bootstrap files.
     pub(crate) fn repair_bootstrap_files(&self) -> Result<(), Error> {
         self.check_attached()?;
-        self.store_identity(self.level()).map_err(from_errno)?;
+        self.store_identity(self.level(), None)
+            .map_err(from_errno)?;
         if self.formatted.is_standalone() {
             BootstrapFile::repair_all(&self.handles.root, |file| self.record_repair(file));
         }
@@ -133,19 +139,34 @@ impl DriveRoot {
         TooNew::check(level, SUPPORTED_LEVEL)
             .map_err(|error| Error::Offline(format!("cannot store a record {error}").into()))?;
         self.check_attached()?;
-        self.store_identity(level).map_err(from_errno)
+        self.store_identity(level, None).map_err(from_errno)
     }
 
-    /// Rewrites each copy of the identity that is damaged or below `min_level`.
-    fn store_identity(&self, min_level: FormatLevel) -> Result<(), Errno> {
+    /// Durably records in both copies of the identity where the drive's metadata is.
+    pub(crate) fn store_metadata_link(&self, link: &MetadataLink) -> Result<(), Error> {
+        self.check_attached()?;
+        self.store_identity(self.level(), Some(link))
+            .map_err(from_errno)
+    }
+
+    /// Rewrites each copy of the identity that is damaged, is below `min_level` or lacks `new_link`.
+    fn store_identity(
+        &self,
+        min_level: FormatLevel,
+        new_link: Option<&MetadataLink>,
+    ) -> Result<(), Errno> {
         let root = &self.handles.root;
         let mut identity_file = self.handles.identity_file.lock();
         let formatted = DriveFormat {
             level: self.level().max(min_level),
+            metadata: new_link
+                .cloned()
+                .map(Box::new)
+                .or_else(|| self.metadata.lock().clone()),
             ..self.formatted.clone()
         };
         let on_replaced = |file| {
-            if formatted.level == self.level() {
+            if formatted.level == self.level() && new_link.is_none() {
                 self.record_repair(file);
             }
         };
@@ -157,6 +178,7 @@ impl DriveRoot {
             on_replaced("index/sarsen.json");
         }
         self.level.store(formatted.level.0, Ordering::Release);
+        *self.metadata.lock() = formatted.metadata;
         Ok(())
     }
 

@@ -484,6 +484,7 @@ fn classifies_directory_contents() {
         mounted: true,
         key_check: [0; 16],
         level: drive::FormatLevel::BASELINE,
+        metadata: None,
     };
     let policy = |requires_mount| DirPolicy {
         requires_mount,
