@@ -112,6 +112,9 @@ pub struct DriveBacking {
     pub device: u64,
     /// The names of the disks.
     pub disks: Vec<String>,
+    /// The names of the disks of its metadata directory, if it uses one.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub metadata_disks: Vec<String>,
 }
 
 impl NodeStatus {

@@ -166,6 +166,12 @@ checks! {
         "Check for missing mounts. Give each drive its own disk.";
     SharedDisk, "shared-disk", Notice,
         "For data that matters, give each drive its own disk, or keep a backup.";
+    MetadataDirFilling, "metadata-dir-filling", Warning,
+        "Enlarge its file system, or move the directory to a larger one.";
+    MetadataNotMoved, "metadata-not-moved", Warning,
+        "Correct the cause that the node logs with `failed to move the index`, and restart it.";
+    SharedMetadataDisk, "shared-metadata-disk", Notice,
+        "Mirror the SSD unless the other nodes can rebuild all of these drives.";
     KeyUnavailable, "key-unavailable", Critical,
         "Restore the key server or its credentials. If the key is new, create it with `sarsen \
          admin kms key create`.";

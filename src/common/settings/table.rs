@@ -56,6 +56,9 @@ table! {
         /// mounts](../recover/missing-mounts.md) and outdated drives; if unset, these records are
         /// under `~/.sarsen/nodes`.
         STATE_DIR: PathBuf = path();
+        /// Same as `--metadata-dir`: a directory [on an SSD](../deploy/metadata-ssd.md) for the
+        /// index and the Raft log.
+        METADATA_DIR: PathBuf = path();
         /// 32 bytes in hex or base64, the same on every node. It cannot be changed.
         CLUSTER_SECRET: String = secret(), file(), unset("generated at the first start");
         /// Accept drives in memory (tmpfs). For tests only.

@@ -34,6 +34,8 @@ const STALL_WARNING_MINUTES: u64 = 60;
 const CERTIFICATE_WARNING_DAYS: u64 = 14;
 /// The use of the cluster state's size limit from which it is reported.
 const STATE_WARNING_PERCENT: u64 = 80;
+/// The use of a metadata directory from which it is reported. Compaction needs room for a copy.
+const METADATA_WARNING_PERCENT: u64 = 70;
 /// The share and the number of failed requests from which a node is reported.
 const FAILURE_WARNING_PERCENT: u64 = 5;
 const FAILURE_WARNING_COUNT: u64 = 3;
@@ -133,6 +135,10 @@ fn check_node(address: &str, node: &NodeFacts, now_s: u64, findings: &mut Findin
             }
             _ => {}
         }
+    }
+    if let percent @ METADATA_WARNING_PERCENT.. = node.metadata_used_percent {
+        let condition = format!("the metadata directory is {percent}% full");
+        add(Check::MetadataDirFilling, &condition);
     }
     if node.is_plain_http {
         add(Check::PlainHttp, "clients connect over plain HTTP");
@@ -282,6 +288,10 @@ fn check_drives(facts: &Facts, findings: &mut Findings) {
         }
     }
     for (address, node) in &facts.nodes {
+        for path in &node.drives_with_own_metadata {
+            let state = "not using the metadata directory";
+            add(Check::MetadataNotMoved, &format!("{address}{path}"), state);
+        }
         for (path, latency) in &node.drive_latencies {
             if *latency >= SLOW_DRIVE_LATENCY {
                 let state = format!("slow: an operation takes {} ms", latency.as_millis());
@@ -292,17 +302,21 @@ fn check_drives(facts: &Facts, findings: &mut Findings) {
 }
 
 fn check_shared_disks(facts: &Facts, findings: &mut Findings) {
-    for disk in &facts.shared_disks {
+    let data_disks = facts.shared_disks.iter().map(|disk| (disk, false));
+    let metadata_disks = facts.shared_metadata_disks.iter().map(|disk| (disk, true));
+    for (disk, is_metadata) in data_disks.chain(metadata_disks) {
         let exceeds_parity = disk.drives_by_set().any(|drives| {
             let parity = drives
                 .first()
                 .and_then(|(pool, ..)| facts.parities.get(pool));
             parity.is_some_and(|parity| drives.len() > *parity)
         });
-        let check = if exceeds_parity && facts.is_cluster {
-            Check::SharedDiskExceedsParity
+        let (check, kind) = if is_metadata {
+            (Check::SharedMetadataDisk, "metadata disk")
+        } else if exceeds_parity && facts.is_cluster {
+            (Check::SharedDiskExceedsParity, "disk")
         } else {
-            Check::SharedDisk
+            (Check::SharedDisk, "disk")
         };
         let effect = if exceeds_parity {
             "there is no protection against its failure"
@@ -316,7 +330,7 @@ fn check_shared_disks(facts: &Facts, findings: &mut Findings) {
         let names = list_names(&Vec::from_iter(drives.map(|drive| drive.name.as_str())));
         let count = disk.drives.len();
         let message = format!(
-            "{count} drives share the disk {}, so {effect}: {names}",
+            "{count} drives share the {kind} {}, so {effect}: {names}",
             disk.name
         );
         findings.add(check, &names, message);

@@ -150,6 +150,10 @@ pub(crate) struct ServerFlags {
     /// "auto" generates a CA and a server certificate if there are none.
     #[arg(long, value_name = "MODE")]
     pub(crate) tls: Option<String>,
+    /// Existing directory on an SSD for the index and the Raft log of this node's drives. The
+    /// drives cannot be used without it afterwards.
+    #[arg(long, value_name = "DIR")]
+    pub(crate) metadata_dir: Option<PathBuf>,
     /// Accept a new pool that tolerates fewer drive or node failures than an existing one.
     #[arg(long)]
     pub(crate) allow_weaker_pool: bool,

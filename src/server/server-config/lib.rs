@@ -127,6 +127,8 @@ pub struct Config {
     pub setup_file: Option<PathBuf>,
     /// The directory for data that must be kept off the drives.
     pub state_dir: Option<PathBuf>,
+    /// The directory for the index and the Raft log of this node's drives.
+    pub metadata_dir: Option<PathBuf>,
     /// The user's home directory, which holds the node's records if there is no state directory.
     pub home_dir: Option<PathBuf>,
     /// The cluster secret, if it is configured rather than generated.
@@ -240,6 +242,8 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
         notify_targets: notify_targets::read(&vars.to_map(), &BTreeMap::new()),
         setup_file: vars.optional(&general::SETUP_FILE)?,
         state_dir: vars.optional(&general::STATE_DIR)?,
+        metadata_dir: (flags.server.metadata_dir.clone())
+            .or(vars.optional(&general::METADATA_DIR)?),
         home_dir: vars.value_by_full_name("HOME").map(PathBuf::from),
         cluster_secret: cluster_secret(vars)?,
         keys: keys::read(vars, key_servers::read(vars, certs_dir, &mut warnings)?)?,

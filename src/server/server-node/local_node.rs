@@ -322,6 +322,8 @@ impl LocalNode {
                 committer_reads: stats.committer_reads,
                 index_memory: stats.index_memory,
                 index_memory_budget: stats.index_memory_budget,
+                metadata_total_bytes: space(stats.metadata_total),
+                metadata_free_bytes: space(stats.metadata_free),
                 repairs: stats.repairs,
                 reattachments: handle.reattachments(),
             }

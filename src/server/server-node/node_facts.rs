@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use admin_types::events::TargetStatus;
 use admin_types::jobs::{JobKind, JobState};
+use drive::used_percent;
 use futures_util::future::BoxFuture;
 use membership::NodeHealStatus;
 use replication::TargetReport;
@@ -54,6 +55,10 @@ pub struct NodeFacts {
     pub heal: NodeHealStatus,
     /// The greater of the mean read and write latency of each online drive, by path.
     pub drive_latencies: BTreeMap<String, Duration>,
+    /// The used share of the file system of its metadata directory, or 0 if it has none.
+    pub metadata_used_percent: u64,
+    /// The paths of the online drives that do not use its metadata directory.
+    pub drives_with_own_metadata: Vec<String>,
     /// The error of the last periodic check of the default master key.
     pub key_error: Option<String>,
     /// The notification targets.
@@ -124,10 +129,9 @@ impl LocalNode {
                 .link_faults()
                 .into_iter()
                 .partition(|(_, fault)| *fault == SLOW);
-            let drives = self
-                .drive_metrics(true)
-                .into_iter()
-                .filter(|drive| drive.online);
+            let mut drives = self.drive_metrics(true);
+            drives.retain(|drive| drive.online);
+            let has_metadata_dir = self.topology.options.metadata_dir.is_some();
             let audit = &self.sources.sinks.audit;
             let webhooks = audit.webhooks().into_iter();
             let has_setup_failed = self.setup.lock().error.is_some();
@@ -150,7 +154,20 @@ impl LocalNode {
                     .collect(),
                 slow_peers: slow.into_iter().map(|(peer, _)| peer).collect(),
                 heal: self.heal_status(),
+                metadata_used_percent: drives
+                    .iter()
+                    .map(|drive| {
+                        used_percent(drive.metadata_total_bytes, drive.metadata_free_bytes)
+                    })
+                    .max()
+                    .unwrap_or(0),
+                drives_with_own_metadata: drives
+                    .iter()
+                    .filter(|drive| has_metadata_dir && drive.metadata_total_bytes == 0)
+                    .map(|drive| drive.path.clone())
+                    .collect(),
                 drive_latencies: drives
+                    .into_iter()
                     .map(|drive| (drive.path, drive.read_latency.max(drive.write_latency)))
                     .collect(),
                 key_error: self.keyring.health().last_error.map(describe_key_error),

@@ -38,6 +38,7 @@ use server_node::cluster::{
 };
 use server_node::drives::discovery::{
     INSPECT_TIMEOUT, Topology, flush_bootstrap_files, maintain_bootstrap_files, record_pools,
+    remove_obsolete_metadata,
 };
 use server_node::drives::drive_handle::is_online;
 use server_node::drives::reattach::DriveMonitor;
@@ -755,6 +756,10 @@ impl BackgroundTasks {
             Arc::clone(topology),
             Arc::clone(cluster_state),
             used,
+        ));
+        tasks.spawn(remove_obsolete_metadata(
+            Arc::clone(topology),
+            Arc::clone(cluster_state),
         ));
         tasks.spawn(record_pools(
             Arc::clone(topology),

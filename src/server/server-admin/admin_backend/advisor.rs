@@ -16,7 +16,7 @@ use membership::NodeDriveStatus;
 use proto::admin::FactsRequest;
 use s3_types::S3Error;
 use server_host::certs::trust::client_config;
-use server_node::drives::sharing::{Position, shared_disks, space_shares};
+use server_node::drives::sharing::{Position, shared_disks, shared_metadata_disks, space_shares};
 use server_node::fault_tolerance;
 use server_node::reloadable::effective_config;
 use tokio::task::spawn_blocking;
@@ -140,6 +140,7 @@ impl ClusterAdmin {
             is_cluster: node.admin_client.is_some(),
             drives: self.drive_facts(&reports),
             shared_disks: shared_disks(&reports),
+            shared_metadata_disks: shared_metadata_disks(&reports),
             parities: sets
                 .filter(|set| node.store.is_pool_in_use(set.id.0))
                 .map(|set| (set.id.0, node.classes(set).standard.parity()))

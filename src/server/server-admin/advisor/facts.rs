@@ -23,6 +23,7 @@ pub(crate) struct Facts {
     /// The drives of the live nodes.
     pub(crate) drives: BTreeMap<Position, DriveFacts>,
     pub(crate) shared_disks: Vec<SharedDisk>,
+    pub(crate) shared_metadata_disks: Vec<SharedDisk>,
     /// The `STANDARD` parity of each pool in use.
     pub(crate) parities: BTreeMap<u16, usize>,
     /// The lowest stored parity of each pool in which it is less than that.

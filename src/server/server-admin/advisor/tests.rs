@@ -186,6 +186,16 @@ const CASES: &[Case] = &[
         facts.is_cluster = false;
         facts.share_disk(4);
     }),
+    (Check::MetadataDirFilling, |facts| {
+        facts.node().metadata_used_percent = METADATA_WARNING_PERCENT
+    }),
+    (Check::MetadataNotMoved, |facts| {
+        facts.node().drives_with_own_metadata.push("/d".into())
+    }),
+    (Check::SharedMetadataDisk, |facts| {
+        facts.share_disk(4);
+        facts.shared_metadata_disks = std::mem::take(&mut facts.shared_disks);
+    }),
     (Check::KeyUnavailable, |facts| {
         facts.node().key_error = Some("sealed".into())
     }),

@@ -584,13 +584,22 @@ async fn join_or_bootstrap(
     Ok((node_config, topology, received_ca))
 }
 
-/// Returns the deployment ID and secret if both are available locally.
+/// Returns the deployment ID and secret if both are available locally, and the node needs no peer
+/// to open its drives.
 async fn load_local_decision(
     discovery: DriveDiscovery,
 ) -> Result<(DriveDiscovery, Option<BootstrapDecision>), DiscoveryError> {
     let Some(deployment) = discovery.deployment() else {
         return Ok((discovery, None));
     };
+    if discovery.has_lost_metadata {
+        // The node CA is lost too. Waiting also keeps the drives unchanged while the metadata of
+        // every node is missing, which a common mistake explains better than a failure.
+        tracing::warn!(
+            "the metadata directory is empty; waiting for an intact node to rebuild from"
+        );
+        return Ok((discovery, None));
+    }
     let found = spawn_blocking(move || (discovery.secret(), discovery)).await;
     match found.map_err(|_| DiscoveryError::Interrupted)? {
         (Ok(secret), discovery) => Ok((

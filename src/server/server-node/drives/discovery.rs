@@ -7,6 +7,7 @@ mod dry_run;
 mod error;
 mod expansion;
 mod inspect;
+mod metadata_dir;
 mod minio_drive;
 mod pools;
 mod position_file;
@@ -24,7 +25,8 @@ use std::time::Duration;
 
 use cluster_state::ClusterSecret;
 use drive::{
-    Drive, DriveFormat, Identity, Limits, LocalDrive, Options, PathState, RebuildState, Status,
+    Drive, DriveFormat, Identity, Limits, LocalDrive, MetadataDir, Options, PathState,
+    RebuildState, Status,
 };
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -56,6 +58,7 @@ pub(crate) use expansion::check_strength;
 pub use inspect::INSPECT_TIMEOUT;
 pub(crate) use inspect::run_parallel;
 pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
+pub use metadata_dir::remove_obsolete_metadata;
 pub(crate) use minio_drive::check_outside_minio;
 pub(crate) use pools::{has_fewer_pools, persist_pools};
 pub use required_keys::MissingKey;
@@ -219,6 +222,9 @@ pub struct DriveDiscovery {
     record: DeploymentRecord,
     dirs: Vec<DriveDir>,
     limits: Limits,
+    metadata_dir: Option<MetadataDir>,
+    /// Whether the metadata directory lacks the index of a drive, which opening then gives up.
+    pub(crate) has_lost_metadata: bool,
 }
 
 /// Inspects all drive directories of a node without writing. Blocks, with a timeout for hung
@@ -259,7 +265,7 @@ pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, Disc
         memory_max(),
         cores,
     );
-    Ok(DriveDiscovery {
+    let mut discovery = DriveDiscovery {
         pools: config.pools.clone(),
         allow_weaker_pool: config.allow_weaker_pool,
         sets,
@@ -273,7 +279,11 @@ pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, Disc
         record,
         dirs,
         limits,
-    })
+        metadata_dir: None,
+        has_lost_metadata: false,
+    };
+    discovery.check_metadata_dir(config.metadata_dir.as_deref())?;
+    Ok(discovery)
 }
 
 impl DriveDiscovery {
@@ -384,10 +394,17 @@ impl DriveDiscovery {
         let open = topology
             .local_handles()
             .filter(|handle| handle.local().is_some());
-        self.record
-            .save(deployment, open.map(|handle| handle.path()));
+        let metadata_dir = self.metadata_dir.as_ref().map(MetadataDir::path);
+        self.record.save(
+            deployment,
+            open.map(|handle| handle.path()).chain(metadata_dir),
+        );
         // From now on an empty drive is a replacement.
         topology.options.initial_state = RebuildState::Rebuilding;
+        // A running node cannot tell a new SSD from one that is about to return.
+        if let Some(dir) = &mut topology.options.metadata_dir {
+            dir.may_rebuild = false;
+        }
         topology.warn_if_secret_on_drives();
         Ok(topology)
     }
@@ -435,6 +452,7 @@ impl DriveDiscovery {
             } else {
                 RebuildState::Rebuilding
             },
+            metadata_dir: self.metadata_dir.clone(),
             failpoints: drive::Failpoints::from_env(),
             ..Options::new(secret.drive_secret())
         };
@@ -498,8 +516,11 @@ impl DriveDiscovery {
         }
     }
 
-    /// Prevents all blank directories from being formatted.
+    /// Prevents all blank directories from being formatted, and lost metadata from being replaced.
     pub(crate) fn disable_formatting(&mut self) {
+        if let Some(dir) = &mut self.metadata_dir {
+            dir.may_rebuild = false;
+        }
         let pools = self.sets.iter().map(|set| set.id.0).collect();
         self.defer_formatting(&pools);
     }

@@ -65,7 +65,7 @@ enum Backend {
 
 impl Backend {
     fn local(drive: LocalDrive, node: NodeId) -> Self {
-        let backing = find_backing(drive.device(), node);
+        let backing = find_backing(&drive, node);
         Self::Local(Arc::new(drive), backing)
     }
 

@@ -1,7 +1,8 @@
 //! Finds drives that share a file system or a disk. Only reports use this; quorums count drives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use drive::LocalDrive;
 use membership::{DriveBacking, NodeDriveStatus};
 use server_host::disks::{boot_id, disk_names};
 use types::NodeId;
@@ -39,11 +40,13 @@ impl SharedDisk {
     }
 }
 
-pub(super) fn find_backing(device: u64, node: NodeId) -> DriveBacking {
+pub(super) fn find_backing(drive: &LocalDrive, node: NodeId) -> DriveBacking {
+    let names = |device| disk_names(device).into_iter().take(DISKS_MAX).collect();
     DriveBacking {
         host: boot_id().unwrap_or_else(|| node.as_u64().to_string()),
-        device,
-        disks: disk_names(device).into_iter().take(DISKS_MAX).collect(),
+        device: drive.device(),
+        disks: names(drive.device()),
+        metadata_disks: drive.metadata_device().map(names).unwrap_or_default(),
     }
 }
 
@@ -71,12 +74,24 @@ pub fn space_shares(drives: &[NodeDriveStatus]) -> BTreeMap<Position, SpaceShare
 
 /// Returns the disks that hold more than one drive.
 pub fn shared_disks(drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
+    group_by_disk(drives, |backing| backing.disks.iter().collect())
+}
+
+/// Returns the disks that hold the metadata of more than one drive.
+pub fn shared_metadata_disks(drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
+    group_by_disk(drives, |backing| backing.metadata_disks.iter().collect())
+}
+
+fn group_by_disk(
+    drives: &[NodeDriveStatus],
+    disks_of: fn(&DriveBacking) -> BTreeSet<&String>,
+) -> Vec<SharedDisk> {
     let mut disks: BTreeMap<_, Vec<Position>> = BTreeMap::new();
     for drive in drives {
         let Some(backing) = &drive.backing else {
             continue;
         };
-        for name in &backing.disks {
+        for name in disks_of(backing) {
             let position = (drive.pool, drive.set, drive.index);
             disks
                 .entry((&backing.host, name))
@@ -97,9 +112,16 @@ pub fn shared_disks(drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
         .collect()
 }
 
-/// Returns the most drives that one erasure set loses when a disk fails.
+/// Returns the most drives that one erasure set loses when a disk fails, including the disk of a
+/// metadata directory.
 pub fn drives_per_disk(drives: &[NodeDriveStatus]) -> usize {
-    let disks = shared_disks(drives);
+    let disks = group_by_disk(drives, |backing| {
+        backing
+            .disks
+            .iter()
+            .chain(&backing.metadata_disks)
+            .collect()
+    });
     let groups = disks.iter().flat_map(SharedDisk::drives_by_set);
     groups.map(<[Position]>::len).max().unwrap_or(1)
 }
@@ -118,6 +140,7 @@ mod tests {
                 host: host.to_owned(),
                 device,
                 disks: vec!["sda".to_owned()],
+                metadata_disks: Vec::new(),
             }),
             ..NodeDriveStatus::default()
         };
@@ -133,5 +156,21 @@ mod tests {
         assert_eq!(Vec::from_iter(disks), [[(0, 0, 0), (0, 0, 1), (0, 1, 0)]]);
         assert_eq!(drives_per_disk(&drives), 2);
         assert_eq!(drives_per_disk(&drives[2..]), 1);
+    }
+
+    #[test]
+    fn drives_on_separate_disks_share_the_disk_of_their_metadata() {
+        let drives = [0, 1, 2].map(|index| NodeDriveStatus {
+            index,
+            backing: Some(DriveBacking {
+                disks: vec![format!("hdd{index}")],
+                metadata_disks: vec!["ssd".to_owned()],
+                ..DriveBacking::default()
+            }),
+            ..NodeDriveStatus::default()
+        });
+        assert_eq!(shared_disks(&drives), []);
+        assert_eq!(shared_metadata_disks(&drives)[0].drives.len(), 3);
+        assert_eq!(drives_per_disk(&drives), 3);
     }
 }

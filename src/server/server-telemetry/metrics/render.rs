@@ -546,7 +546,7 @@ type DriveFamily = (
     fn(&DriveSnapshot) -> u64,
 );
 
-const DRIVE_FAMILIES: [DriveFamily; 16] = [
+const DRIVE_FAMILIES: [DriveFamily; 18] = [
     (
         "minio_node_drive_health",
         GAUGE,
@@ -636,6 +636,18 @@ const DRIVE_FAMILIES: [DriveFamily; 16] = [
         GAUGE,
         "Memory for a drive's index filters, block tables and block cache.",
         |drive| drive.index_memory_budget,
+    ),
+    (
+        "sarsen_node_drive_metadata_total_bytes",
+        GAUGE,
+        "Size of the file system of a drive's metadata directory, or 0 if it uses none.",
+        |drive| drive.metadata_total_bytes,
+    ),
+    (
+        "sarsen_node_drive_metadata_free_bytes",
+        GAUGE,
+        "Free space on the file system of a drive's metadata directory.",
+        |drive| drive.metadata_free_bytes,
     ),
     (
         "sarsen_node_drive_online",

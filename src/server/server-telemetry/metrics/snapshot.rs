@@ -172,6 +172,10 @@ pub struct DriveSnapshot {
     pub index_memory: u64,
     /// Bytes of memory that these share with the block cache.
     pub index_memory_budget: u64,
+    /// The size of the file system of its metadata directory, or 0 if it uses none.
+    pub metadata_total_bytes: u64,
+    /// The free space there.
+    pub metadata_free_bytes: u64,
 }
 
 /// This node's heal counters since startup, and the remaining damage reported by all live nodes.

@@ -228,6 +228,15 @@ impl DeploymentRecord {
         if let Some((record, reason)) = self.path.clone().zip(self.damage.clone()) {
             return Err(DiscoveryError::RecordUnreadable { record, reason });
         }
+        match self.find_missing_mount(drives) {
+            Some((mount, listed_in)) => Err(DiscoveryError::NotMounted { mount, listed_in }),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns a mount point that should hold one of `drives` but is not mounted, and the file that
+    /// lists it.
+    pub(super) fn find_missing_mount(&self, drives: &[PathBuf]) -> Option<(PathBuf, PathBuf)> {
         let mounted = read_mount_points(MOUNT_TABLE);
         let fstab = read_mount_points(FSTAB);
         let fstab = fstab.iter().map(|mount| (mount, Path::new(FSTAB)));
@@ -241,13 +250,10 @@ impl DeploymentRecord {
             };
             let is_missing = |mount: &Path| drive.starts_with(mount) && !actual.starts_with(mount);
             if let Some((mount, listed_in)) = expected.iter().find(|(mount, _)| is_missing(mount)) {
-                return Err(DiscoveryError::NotMounted {
-                    mount: mount.to_path_buf(),
-                    listed_in: listed_in.to_path_buf(),
-                });
+                return Some((mount.to_path_buf(), listed_in.to_path_buf()));
             }
         }
-        Ok(())
+        None
     }
 
     /// Records the deployment and the mount points of `drives`. A failure is only logged, because

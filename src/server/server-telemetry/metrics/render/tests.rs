@@ -47,6 +47,8 @@ fn drive(path: &str, online: bool) -> DriveSnapshot {
         committer_reads: 0,
         index_memory: 0,
         index_memory_budget: 0,
+        metadata_total_bytes: 0,
+        metadata_free_bytes: 0,
         repairs: 0,
     }
 }
