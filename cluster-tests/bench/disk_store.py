@@ -30,6 +30,9 @@ def open_store(options, name, binary, size, count):
     options = argparse.Namespace(**vars(options) | {"dir": options.dir / str(size)})
     options.dir.mkdir(exist_ok=True)
     server = deployment(options, name, drives=options.drives, binary=binary, variables=variables)
+    if options.metadata_ssd and name != MINIO:
+        (server.home / "metadata").mkdir(parents=True)
+        server.variables["SARSEN_METADATA_DIR"] = str(server.home / "metadata")
     with HardDisks(options.dir, [drive for _, drive in server.drives]) as disks, server:
         try:
             configure(server, "defaults", parity)

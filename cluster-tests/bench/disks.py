@@ -186,6 +186,7 @@ def add_arguments(parser):
     parser.add_argument("--rows", type=pattern, default=".", metavar="REGEX", help="rows to run, such as 'get|list'")
     parser.add_argument("--servers", nargs="+", choices=servers, default=servers, help="servers to measure")
     parser.add_argument("--drives", type=int, choices=range(4, 17), default=16, metavar="4..16", help="disks")
+    parser.add_argument("--metadata-ssd", action="store_true", help="keep Sarsen's metadata on the host's disk")
     parser.add_argument("--scale", type=float, default=1, help="multiplies the numbers of objects")
     parser.add_argument("--seconds", type=float, default=10, help="after which clients start no more requests")
     parser.add_argument("--idle-seconds", type=float, default=120, help="duration of each idle row")
@@ -274,6 +275,8 @@ def describe_setup(options, report, binaries, sizes):
         f" {SEEK_SECONDS * 1000:g} ms, and data moves at {BYTES_PER_SECOND / 1e6:g} MB/s. The stores hold {datasets}."
         f" Idle rows last {options.idle_seconds:g} s. Sarsen encrypts, and syncs data and directories before it responds."
     )
+    if options.metadata_ssd:
+        report.describe("Sarsen's metadata directory is on the host's disk, which is neither delayed nor counted.")
     if options.jobs > 1:
         report.describe(f"Up to {options.jobs} stores were measured at once, which distorts the rates.")
     if MINIO in binaries:
