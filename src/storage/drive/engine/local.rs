@@ -83,7 +83,7 @@ impl LocalDrive {
             return Ok(drive);
         };
         if let Err(error) = external::move_to(&drive, dir, options) {
-            tracing::error!(%error, "failed to move the index to the metadata directory; the next start retries");
+            tracing::error!(%error, "failed to move the index to the metadata directory");
         }
         let has_lost_files = drive.take_lost_files();
         drive.abandon();

@@ -149,7 +149,7 @@ impl DriveRoot {
             .map_err(from_errno)
     }
 
-    /// Rewrites each copy of the identity that is damaged, is below `min_level` or lacks `new_link`.
+    /// Rewrites each copy of the identity that is damaged, below `min_level` or without `new_link`.
     fn store_identity(
         &self,
         min_level: FormatLevel,

@@ -104,11 +104,14 @@ impl DriveDiscovery {
             }
             return Ok(());
         };
-        let is_standalone = |set: &SetLayout<Endpoint>| matches!(&set.drives[..], [only] if only.node == self.node_id);
+        let is_standalone = |set: &SetLayout<Endpoint>| match &set.drives[..] {
+            [only] => only.node == self.node_id,
+            _ => false,
+        };
         if self.sets.iter().any(is_standalone) {
             return Err(unusable(
                 path,
-                "an erasure set of one drive cannot use a metadata directory; remove --metadata-dir",
+                "an erasure set of one drive cannot use --metadata-dir; start without it",
             ));
         }
         let drives = drives.map(|(path, drive)| (path.to_owned(), drive.clone()));
