@@ -11,6 +11,7 @@ use crate::format_level::FormatLevel;
 use crate::heal_watermarks::HealWatermarks;
 use crate::queue_entry::{QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite};
 use crate::record_key::RecordKey;
+use crate::window::Window;
 
 /// A failed drive operation. No variant is evidence that a key is absent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -155,13 +156,19 @@ pub enum VersionSelector {
     Latest,
     /// All records of the version that was created at this sequence number.
     CreatedAt(SequenceNumber),
-    /// All records of the version with this ID, whenever they were created. Visits the key's whole
-    /// history.
+    /// All records of the version with this ID, whenever they were created. May visit the key's
+    /// whole history.
     Id(SequenceNumber),
     /// All records of the null version.
     Null,
     /// All records.
     All,
+    /// Like `All`, for a part of the history.
+    Window(Window),
+    /// Like `Window`, but only the headers, which need no read of the log.
+    Headers(Window),
+    /// The header of the first late record, which shows whether the key has any.
+    FirstLate,
     /// The record with this `(created_seq, seq)`. The read fails with [`Error::Missing`] if there
     /// is none.
     Exact(SequenceNumber, SequenceNumber),
@@ -173,9 +180,31 @@ impl VersionSelector {
     /// A scan may skip the rest of a common prefix only after such a key.
     pub fn is_listed(self, newest: &RecordHeader) -> bool {
         match newest.kind {
-            RecordKind::Object => self == Self::All || !newest.is_late(),
-            RecordKind::DeleteMarker => self == Self::All,
+            RecordKind::Object => self.is_history() || !newest.is_late(),
+            RecordKind::DeleteMarker => self.is_history(),
             RecordKind::Tombstone => false,
+        }
+    }
+
+    /// Returns whether this selects a history or a window of one, as opposed to a single version.
+    pub fn is_history(self) -> bool {
+        matches!(self, Self::All | Self::Window(_) | Self::Headers(_))
+    }
+
+    /// Returns the selected window, if any.
+    pub fn window(self) -> Option<Window> {
+        match self {
+            Self::Window(window) | Self::Headers(window) => Some(window),
+            _ => None,
+        }
+    }
+
+    /// Returns whether a selected record is returned in full.
+    pub(crate) fn reads_record(self, is_likely_result: bool) -> bool {
+        match self {
+            Self::All | Self::Window(_) | Self::Exact(..) => true,
+            Self::Headers(_) | Self::FirstLate => false,
+            Self::Latest | Self::CreatedAt(_) | Self::Id(_) | Self::Null => is_likely_result,
         }
     }
 }
@@ -239,9 +268,9 @@ pub struct DriveRecord {
     pub committed: bool,
     /// The full record, with file IDs and metadata.
     ///
-    /// Present for the object or delete marker that is the likely result, and for every
-    /// record selected by `VersionSelector::Exact` or `VersionSelector::All`. With `All`, a damaged
-    /// record is returned with its header only. With other selectors it fails the request.
+    /// Present for the object or delete marker that is the likely result of a lookup, and for every
+    /// record selected by `Exact`, `All` or `Window`. With the last two, a damaged record is
+    /// returned with its header only. With other selectors it fails the request.
     pub record: Option<Arc<Record>>,
     /// The frame of an inline object, which the caller must verify. Present with `record` if the
     /// request selects it, except that a long history includes frames for its first records only.
@@ -306,9 +335,12 @@ pub struct Scan {
     /// delimiter at or after `prefix.len()`, the scan skips the keys that match it up to and
     /// including the delimiter.
     pub delimiter: Option<Arc<[u8]>>,
-    /// `VersionSelector::Latest` or `VersionSelector::All`, applied to each key.
+    /// `Latest`, `All` or `Headers(Window::first(n))`, applied to each key.
+    ///
+    /// With the last, a key that fills the window ends the page, and the next page continues with
+    /// its next `created_seq`.
     pub selector: VersionSelector,
-    /// Soft limit on the page size: a key's records are never split. A page may be shorter, or even
+    /// Soft limit on the page size, which never splits a key. A page may be shorter, or even
     /// empty, before the scan ends.
     pub max_records: usize,
 }
@@ -323,7 +355,7 @@ pub struct ScanRecord {
     /// Whether this drive has been notified that the record reached its write quorum.
     pub committed: bool,
     /// Whether the drive is known to lack part of the record, because its log entry is lost or it
-    /// was committed with [`NO_SHARD`]. Set only for `VersionSelector::All`.
+    /// was committed with [`NO_SHARD`]. Never set for `VersionSelector::Latest`.
     pub incomplete: bool,
     /// A number that grows with the record's location in the log. Reading records in this order
     /// avoids seeks.
@@ -426,7 +458,7 @@ pub trait Drive: Send + Sync {
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords>;
     /// Returns one page of record headers in key order.
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage>;
-    /// Like [`Self::scan`] with `VersionSelector::All`, but may omit the slots that have no
+    /// Like [`Self::scan`] of whole histories, but may omit the slots that have no
     /// watermark in `marks`, and the records that a watermark covers unless they are incomplete.
     fn scan_above(&self, scan: Scan, _marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage> {
         self.scan(scan)

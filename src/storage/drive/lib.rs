@@ -48,6 +48,7 @@ mod record_key;
 mod suite;
 mod upload_pool;
 mod usage;
+mod window;
 
 pub use api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveFuture, DriveRecord, DriveRecords,
@@ -78,6 +79,7 @@ pub use record_key::{KeySpace, RecordKey};
 pub use suite::{DriveFactory, run_conformance_suite};
 pub use upload_pool::{UploadBuffer, UploadPool};
 pub use usage::{DriveUsage, UsageCounters};
+pub use window::Window;
 
 /// Name of the directory in which the node keeps its audit queues. The engine never reads it, and
 /// its presence does not make a drive foreign.

@@ -76,6 +76,7 @@ struct State {
     shard_reads: u64,
     inline_bytes_read: usize,
     scanned_records: u64,
+    longest_response: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,6 +101,7 @@ impl MemoryDrive {
             shard_reads: 0,
             inline_bytes_read: 0,
             scanned_records: 0,
+            longest_response: 0,
         };
         Self {
             identity: Arc::new(identity),
@@ -211,6 +213,11 @@ impl MemoryDrive {
     /// Returns the number of records that scans have returned so far.
     pub fn scanned_records(&self) -> u64 {
         self.state.lock().scanned_records
+    }
+
+    /// Returns the most records in one read or scan since the last call.
+    pub fn take_longest_response(&self) -> usize {
+        std::mem::take(&mut self.state.lock().longest_response)
     }
 
     /// Returns the sorted IDs of the committed shard files.
@@ -339,6 +346,7 @@ impl State {
         self.check(Access::Read)?;
         let page = self.disk.scan(scan, above)?;
         self.scanned_records += page.records.len() as u64;
+        self.longest_response = self.longest_response.max(page.records.len());
         Ok(page)
     }
 
@@ -409,6 +417,7 @@ impl Drive for MemoryDrive {
             let records = state.disk.read_records(&request)?;
             let frames = records.iter().filter_map(|record| record.inline.as_ref());
             state.inline_bytes_read += frames.map(Bytes::len).sum::<usize>();
+            state.longest_response = state.longest_response.max(records.len());
             Ok(records)
         })
     }

@@ -36,7 +36,8 @@
 //! and is not a tombstone. A drive may return more, but never less.
 //!
 //! **Scans.** A scan covers the keys that are at or after `start` and begin with `prefix`,
-//! including tombstones. A page never splits a key, and always makes progress.
+//! including tombstones. A page always makes progress. It splits a key only if the selector is a
+//! window, and never between records with the same `created_seq`.
 //!
 //! **Delimiters.** A delimiter matches only within the object key, after the prefix. A common
 //! prefix is skipped only after a key that is certain to be listed: its newest record is marked
@@ -101,6 +102,7 @@ pub async fn run_conformance_suite(factory: &mut impl DriveFactory) {
     scans::returns_sorted_keys_within_prefix(factory).await;
     scans::pages_have_no_gaps_or_duplicates(factory).await;
     scans::scan_matches_point_read(factory).await;
+    scans::windows_split_a_key_between_versions(factory).await;
     scans::delimiter_skips_only_after_listed_key(factory).await;
     scans::delimiter_matches_only_in_object_key(factory).await;
     scans::scan_above_omits_covered_records(factory).await;

@@ -299,6 +299,13 @@ impl From<VersionSelector> for proto::VersionSelector {
             VersionSelector::Id(id) => proto::version_selector::Selector::Id(id.into()),
             VersionSelector::Null => proto::version_selector::Selector::Null(true),
             VersionSelector::All => proto::version_selector::Selector::All(true),
+            VersionSelector::Window(window) => {
+                proto::version_selector::Selector::Window(window.to_proto())
+            }
+            VersionSelector::Headers(window) => {
+                proto::version_selector::Selector::Headers(window.to_proto())
+            }
+            VersionSelector::FirstLate => proto::version_selector::Selector::FirstLate(true),
             VersionSelector::Exact(created_seq, seq) => {
                 proto::version_selector::Selector::Exact((created_seq, seq).into())
             }
@@ -319,6 +326,13 @@ pub fn decode_selector(selector: Option<proto::VersionSelector>) -> Option<Versi
         proto::version_selector::Selector::Id(id) => VersionSelector::Id(id.into()),
         proto::version_selector::Selector::Null(_) => VersionSelector::Null,
         proto::version_selector::Selector::All(_) => VersionSelector::All,
+        proto::version_selector::Selector::Window(window) => {
+            VersionSelector::Window(Convert::from_proto(window)?)
+        }
+        proto::version_selector::Selector::Headers(window) => {
+            VersionSelector::Headers(Convert::from_proto(window)?)
+        }
+        proto::version_selector::Selector::FirstLate(_) => VersionSelector::FirstLate,
         proto::version_selector::Selector::Exact(id) => {
             let (created_seq, seq) = decode_record_id(id)?;
             VersionSelector::Exact(created_seq, seq)

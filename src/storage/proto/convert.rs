@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{ChangeId, Fence, QueueEntry, QueueEntryId, QueuePage, RecordKey, VersionSelector};
+use drive::{
+    ChangeId, Fence, QueueEntry, QueueEntryId, QueuePage, RecordKey, VersionSelector, Window,
+};
 use quorum::DriveMask;
 use types::{
     BucketId, DataLocation, Epoch, Etag, Foreign, ForeignOrigin, NanoTimestamp, RecordHeader,
@@ -165,6 +167,19 @@ convert! {
     VersionSelector, proto::VersionSelector,
     |selector| (*selector).into(),
     |selector| codec::decode_selector(Some(selector))
+}
+convert! {
+    Window, proto::HistoryWindow,
+    |window| proto::HistoryWindow {
+        newest: window.newest.to_proto(),
+        oldest: window.oldest.to_proto(),
+        max_records: window.max_records as u64,
+    },
+    |window| Some(Self {
+        newest: window.newest?.into(),
+        oldest: window.oldest?.into(),
+        max_records: usize::try_from(window.max_records).unwrap_or(usize::MAX),
+    })
 }
 convert! {
     (String, String), proto::Tag,

@@ -121,7 +121,8 @@ impl Checkpointer {
     /// Creates the file of a new run, and its copy on a standalone drive.
     pub(super) fn create_run(&self, id: RunId, max_entries: u64) -> Result<RunWriter, Error> {
         let path = run_path(&self.runs_dir, id);
-        let writer = RunWriter::create(&path, id, &self.shared.run_keys, max_entries)?;
+        let writer = RunWriter::create(&path, id, &self.shared.run_keys, max_entries)?
+            .with_classes(super::record_class::classes_of);
         if self.shared.is_standalone() {
             writer.with_copy(&copy_path(&path))
         } else {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use types::{DataLocation, RecordKind, VersionId};
+use types::{DataLocation, Foreign, ForeignOrigin, RecordKind, VersionId};
 
 use super::LocalDrive;
 use super::tests::{
@@ -11,6 +11,7 @@ use super::tests::{
 };
 use crate::api::{Commit, Drive, Error, Scan, ShardRead, VersionSelector};
 use crate::record_key::{KeySpace, RecordKey};
+use crate::window::Window;
 
 fn write_run(drive: &LocalDrive, commits: impl Iterator<Item = Commit>) {
     runtime().block_on(async {
@@ -126,7 +127,11 @@ fn version_is_changed_without_reading_a_long_history() {
     write_run(&drive, (1..=5_000).map(|sequence| version("k", sequence)));
     let history = blocks_visited(&drive, || {
         runtime()
-            .block_on(read_selected(&drive, "k", VersionSelector::Null))
+            .block_on(read_selected(
+                &drive,
+                "k",
+                VersionSelector::Headers(Window::whole()),
+            ))
             .unwrap();
     });
     let mut created = 2_000;
@@ -199,4 +204,57 @@ fn files_in_a_long_history_stay_until_their_last_record_is_removed() {
     change_version(&drive, &completed_again, 203, RecordKind::Tombstone);
     assert!(!exists(2) && !exists(3));
     supersede(&drive, commit("k", 204, 0), VersionSelector::Null);
+}
+
+#[test]
+fn long_history_is_searched_only_if_it_has_such_a_record() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
+    let foreign_id = seq_at(1 << 40);
+    let searches = [
+        VersionSelector::Null,
+        VersionSelector::Id(foreign_id),
+        VersionSelector::FirstLate,
+    ];
+    let late = |key: &str, sequence| {
+        let mut next = version(key, sequence);
+        let header = &mut Arc::make_mut(&mut next.record).header;
+        header.version = VersionId::Versioned(foreign_id);
+        header.foreign = Some(Foreign {
+            origin: ForeignOrigin::Import,
+            is_late: true,
+            nanos: 0,
+        });
+        next
+    };
+    let count = |key, selector| {
+        let records = runtime().block_on(read_selected(&drive, key, selector));
+        records.unwrap().len()
+    };
+    let history = |key: &'static str, from, to| (from..to).map(move |next| version(key, next));
+    let unusual = |key, from| [commit(key, from, 0), late(key, from + 1)].into_iter();
+    // These are at the end of a long key in a run, alone in a run, and in the memtable.
+    write_run(&drive, unusual("end", 1).chain(history("end", 3, 400)));
+    write_run(&drive, unusual("alone", 1_000));
+    write_run(
+        &drive,
+        history("alone", 1_002, 1_400).chain(history("memtable", 2_002, 2_400)),
+    );
+    write_run(&drive, history("k", 3_000, 9_000));
+    for next in unusual("memtable", 2_000) {
+        runtime().block_on(drive.commit(next)).unwrap();
+    }
+    assert_eq!(count("k", VersionSelector::Id(seq_at(3_001))), 1);
+    let whole = VersionSelector::Headers(Window::whole());
+    let history_cost = blocks_visited(&drive, || assert_eq!(count("k", whole), 6_000));
+    for selector in searches {
+        for key in ["end", "alone", "memtable"] {
+            assert_eq!(count(key, selector), 1, "{key}, {selector:?}");
+        }
+    }
+    // A false positive of the filter can affect one search.
+    let cost = |selector| blocks_visited(&drive, || assert_eq!(count("k", selector), 0));
+    let mut costs = searches.map(cost);
+    costs.sort_unstable();
+    assert!(3 * costs[1] < history_cost, "{costs:?} of {history_cost}");
 }

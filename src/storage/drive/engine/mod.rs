@@ -49,6 +49,7 @@ mod queue_entries;
 mod read;
 #[cfg(test)]
 mod reclaim_tests;
+mod record_class;
 mod replay;
 mod reserve;
 mod salvage;

@@ -8,6 +8,7 @@ use types::{DataId, RecordHeader, RecordKind, SequenceNumber, Slot, VersionId};
 use super::bytes::len32;
 use super::index_value::{IndexValue, decode_seqs, decode_value};
 use super::keys;
+use super::record_class;
 use super::shared::{EngineState, RECORD_MISMATCH, ReadExtent};
 use super::stats::Counters;
 use super::tree::Tree;
@@ -33,6 +34,8 @@ struct RecordFilter {
     selector: VersionSelector,
     created_seq: Option<SequenceNumber>,
     decided: bool,
+    /// The number of records that a window has taken.
+    taken: usize,
 }
 
 /// The filter's decision about a record.
@@ -48,7 +51,15 @@ impl RecordFilter {
             selector,
             created_seq: None,
             decided: false,
+            taken: 0,
         }
+    }
+
+    /// Returns whether the selector is a window that is full before a record with `created_seq`.
+    fn is_filled_before(&self, created_seq: SequenceNumber) -> bool {
+        let window = self.selector.window();
+        window.is_some_and(|window| window.is_filled_by(self.taken))
+            && self.created_seq != Some(created_seq)
     }
 
     /// Decides on the key's next record. `committed` is called only if the result depends on it.
@@ -63,6 +74,22 @@ impl RecordFilter {
                     self.decided =
                         header.kind != RecordKind::Tombstone && !header.is_late() && committed();
                 }
+                Choice::Take
+            }
+            VersionSelector::Window(window) | VersionSelector::Headers(window) => {
+                if header.created_seq > window.newest {
+                    return Choice::Skip;
+                }
+                if header.created_seq < window.oldest || self.is_filled_before(header.created_seq) {
+                    return Choice::Stop;
+                }
+                self.created_seq = Some(header.created_seq);
+                self.taken += 1;
+                Choice::Take
+            }
+            VersionSelector::FirstLate if self.decided => Choice::Stop,
+            VersionSelector::FirstLate if header.is_late() => {
+                self.decided = true;
                 Choice::Take
             }
             VersionSelector::CreatedAt(created_seq) if header.created_seq == created_seq => {
@@ -84,6 +111,7 @@ impl RecordFilter {
             VersionSelector::CreatedAt(_)
             | VersionSelector::Id(_)
             | VersionSelector::Null
+            | VersionSelector::FirstLate
             | VersionSelector::Exact(..) => Choice::Skip,
         }
     }
@@ -126,6 +154,10 @@ impl EngineState {
 
     /// Reads records without blocking. Returns `None` if the caller must use a blocking read.
     pub(super) fn read_records_cached(&self, request: &RecordsRequest) -> Option<DriveRecords> {
+        // Only long histories are searched for late records.
+        if request.selector == VersionSelector::FirstLate {
+            return None;
+        }
         self.try_read_records(&self.tree(), request, ReadMode::NonBlocking)
             .ok()
     }
@@ -211,13 +243,23 @@ impl EngineState {
         let hash = self.run_keys.filter_hash(record_key);
         let mut filter = RecordFilter::new(request.selector);
         let mut found: Vec<IndexValue> = Vec::new();
+        // A search reaches the blocking read only if the history is long or not cached.
+        let is_search_futile = mode != ReadMode::NonBlocking
+            && !record_class::may_find(tree, &self.run_keys, record_key, request.selector)?;
         let from = match request.selector {
             VersionSelector::CreatedAt(created_seq) | VersionSelector::Exact(created_seq, _) => {
                 Some(created_seq)
             }
+            VersionSelector::Window(window) | VersionSelector::Headers(window) => {
+                Some(window.newest)
+            }
+            // Without foreign versions, only a native one can have the ID.
+            VersionSelector::Id(id) if is_search_futile => Some(id),
+            _ if is_search_futile => return Ok(Vec::new()),
             VersionSelector::Latest
             | VersionSelector::Id(_)
             | VersionSelector::Null
+            | VersionSelector::FirstLate
             | VersionSelector::All => None,
         };
         let is_too_long =
@@ -227,8 +269,8 @@ impl EngineState {
             let committed = || self.is_committed(value.slot, value.header.seq);
             match filter.choose(&value.header, committed) {
                 Choice::Take => found.push(value),
-                Choice::Skip => {}
-                Choice::Stop => return false,
+                Choice::Skip if !is_search_futile => {}
+                Choice::Skip | Choice::Stop => return false,
             }
             visited += 1;
             !is_too_long(visited)
@@ -249,10 +291,7 @@ impl EngineState {
             } else {
                 ReadExtent::RecordOnly
             };
-            let is_full = matches!(
-                request.selector,
-                VersionSelector::All | VersionSelector::Exact(..)
-            ) || likely_result == Some(index);
+            let is_full = request.selector.reads_record(likely_result == Some(index));
             let (record, inline) = if is_full {
                 self.read_record_or_skip(request, value, part, mode)?
             } else {
@@ -270,7 +309,7 @@ impl EngineState {
         Ok(records)
     }
 
-    /// Reads a record. For `VersionSelector::All`, a damaged record yields `(None, None)`, because
+    /// Reads a record. In a history, a damaged record yields `(None, None)`, because
     /// its index entry still proves that the drive received it.
     fn read_record_or_skip(
         &self,
@@ -291,9 +330,7 @@ impl EngineState {
             Err(ReadError::Failed(_)) if mode == ReadMode::NonBlocking => {
                 Err(ReadError::WouldBlock)
             }
-            Err(ReadError::Failed(error @ Error::Corrupt(_)))
-                if request.selector == VersionSelector::All =>
-            {
+            Err(ReadError::Failed(error @ Error::Corrupt(_))) if request.selector.is_history() => {
                 self.track_error(error);
                 Ok((None, None))
             }
@@ -474,8 +511,12 @@ impl EngineState {
             }
             let Some(value) = value else { continue };
             let value = decode_value(key, value).ok_or(Error::Corrupt("malformed index entry"))?;
+            if builder.filter.is_filled_before(value.header.created_seq) {
+                builder.page.next = Some(key.to_vec());
+                return Ok(builder.page);
+            }
             let incomplete =
-                scan.selector == VersionSelector::All && self.is_incomplete(record_key, &value)?;
+                scan.selector.is_history() && self.is_incomplete(record_key, &value)?;
             builder.push_record(&value, incomplete, &self.watermarks.read());
         }
     }

@@ -29,7 +29,7 @@ const MALFORMED_VALUE: Error = Error::Corrupt("malformed index entry");
 
 impl Tree {
     /// Returns all memtables, newest first.
-    fn tables(&self) -> impl Iterator<Item = &SharedMemtable> {
+    pub(super) fn tables(&self) -> impl Iterator<Item = &SharedMemtable> {
         std::iter::once(&self.active).chain(&self.frozen)
     }
 

@@ -9,6 +9,7 @@
 
 mod block;
 mod cache;
+mod classes;
 mod compact;
 mod encryption;
 mod filter;
@@ -29,6 +30,7 @@ mod model_tests;
 mod testing;
 
 pub(crate) use cache::BlockCache;
+pub(crate) use classes::UNMARKED_VALUES_MAX;
 pub(crate) use compact::{Depth, FilterDecision, compact, copy_run, pick_compaction, salvage};
 pub(crate) use encryption::{FilterHash, RunId, RunKeys};
 pub(crate) use memtable::Memtable;

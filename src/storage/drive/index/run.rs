@@ -17,7 +17,7 @@ use super::cache::BlockCache;
 use super::encryption::{FilterHash, HASH_LEN, RunCipher, RunId, RunKeys, Section};
 use super::filter::BloomFilter;
 use super::meta::RunMeta;
-use super::{metadata_space, varint};
+use super::{classes, metadata_space, varint};
 use crate::api::Error;
 use crate::cached_read::read_cached;
 use crate::os_error::{UNREADABLE, from_errno, from_io, from_io_read, is_unreadable};
@@ -479,6 +479,12 @@ impl Run {
     #[inline]
     pub(crate) fn may_contain(&self, key_hash: FilterHash) -> bool {
         self.filter.may_contain(key_hash)
+    }
+
+    /// Returns `false` if a record key definitely has no value of `class`. Valid only for a key
+    /// with more than [`classes::UNMARKED_VALUES_MAX`] values in this run.
+    pub(crate) fn may_have_class(&self, run_keys: &RunKeys, record_key: &[u8], class: u8) -> bool {
+        classes::may_have(&self.filter, run_keys, record_key, class)
     }
 
     /// Returns `false` if all of the run's records sort after the keys that start with `prefix`.

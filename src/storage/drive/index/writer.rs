@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use super::block::{BlockBuilder, common_prefix_len};
+use super::classes::{ClassMarker, Classifier};
 use super::encryption::{HASH_LEN, RunCipher, RunId, RunKeys, Section};
 use super::filter::BloomFilter;
 use super::meta::RunMeta;
@@ -45,6 +46,7 @@ pub(crate) struct RunWriter {
     entries: u64,
     deletions: u64,
     filter: BloomFilter,
+    marker: Option<ClassMarker>,
 }
 
 impl RunWriter {
@@ -74,7 +76,15 @@ impl RunWriter {
             entries: 0,
             deletions: 0,
             filter: BloomFilter::new(max_entries),
+            marker: None,
         })
+    }
+
+    /// Marks the classes of long keys in the filter. Must be called before the first entry is
+    /// added.
+    pub(crate) fn with_classes(mut self, classify: Classifier) -> Self {
+        self.marker = Some(ClassMarker::new(classify));
+        self
     }
 
     /// Also writes an identical copy at `path`. Must be called before the first entry is added.
@@ -107,6 +117,10 @@ impl RunWriter {
         let record_key = filter_key(key);
         if self.entries == 0 || record_key != filter_key(&self.last) {
             self.filter.insert(self.run_keys.filter_hash(record_key));
+            self.marker.iter_mut().for_each(ClassMarker::begin_key);
+        }
+        if let Some((marker, value)) = self.marker.as_mut().zip(value) {
+            marker.add(&mut self.filter, &self.run_keys, key, value);
         }
         // Losing a block loses its whole key range in older runs too. A block with both metadata
         // and records would put all records before its own at risk.

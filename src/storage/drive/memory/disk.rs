@@ -15,6 +15,7 @@ use crate::api::{
 use crate::heal_watermarks::HealWatermarks;
 use crate::queue_entry::{QueueEntry, QueueEntryId, QueuePage, QueueRead, QueueScan, QueueWrite};
 use crate::record_key::RecordKey;
+use crate::window::Window;
 
 /// Sorts a key's records by descending `created_seq`, then descending `seq`.
 type SortKey = (Reverse<SequenceNumber>, Reverse<SequenceNumber>);
@@ -158,12 +159,9 @@ impl Disk {
         let likely_result = likely_result(selected.iter().map(|stored| &stored.record.header));
         let mut frames_len = 0;
         let to_response = |(pos, stored): (usize, &&StoredRecord)| {
-            let mut is_full = matches!(
-                request.selector,
-                VersionSelector::All | VersionSelector::Exact(..)
-            ) || likely_result == Some(pos);
+            let mut is_full = request.selector.reads_record(likely_result == Some(pos));
             if is_full && stored.log_corrupt {
-                if request.selector != VersionSelector::All {
+                if !request.selector.is_history() {
                     return Err(Error::Corrupt("record checksum mismatch"));
                 }
                 is_full = false;
@@ -238,23 +236,33 @@ impl Disk {
                 .values()
                 .next()
                 .map_or(Slot::new(0), |stored| stored.slot);
-            let mut selected = self.select(records, scan.selector, slot)?;
+            let window = scan.selector.window();
+            let selector = window.map_or(scan.selector, |_| VersionSelector::All);
+            let mut selected = self.select(records, selector, slot)?;
+            let index_key = |stored: &StoredRecord| {
+                record_key.index_key(stored.record.header.created_seq, stored.record.header.seq)
+            };
+            selected.retain(|stored| index_key(stored) >= start);
             if let Some(marks) = above {
                 selected.retain(|stored| {
                     marks.is_above(slot, record_key.as_bytes(), &stored.record.header)
                         || marks.get(slot).is_some() && stored.inline == Some(NO_SHARD)
                 });
             }
+            let rest = window.and_then(|window| split_at_limit(&mut selected, window));
             page.records
                 .extend(selected.iter().map(|stored| ScanRecord {
                     record_key: name.clone(),
                     header: stored.record.header,
                     committed: self.is_committed(stored.slot, stored),
-                    incomplete: scan.selector == VersionSelector::All
-                        && stored.inline == Some(NO_SHARD),
+                    incomplete: scan.selector.is_history() && stored.inline == Some(NO_SHARD),
                     // Records have no location, and arrive in about the order of their times.
                     disk_position: stored.record.header.modified.as_millis(),
                 }));
+            if let Some(rest) = rest {
+                page.next = Some(index_key(rest));
+                break;
+            }
             let group = scan
                 .delimiter
                 .as_ref()
@@ -578,6 +586,13 @@ impl Disk {
                 VersionSelector::Id(id) => header.version == VersionId::Versioned(id),
                 VersionSelector::Null => header.version == VersionId::Null,
                 VersionSelector::All => true,
+                VersionSelector::Window(window) | VersionSelector::Headers(window) => {
+                    if first_of_version && window.is_filled_by(selected.len()) {
+                        break;
+                    }
+                    window.range().contains(&header.created_seq)
+                }
+                VersionSelector::FirstLate => header.is_late() && selected.is_empty(),
                 VersionSelector::Exact(created_seq, seq) => {
                     (header.created_seq, header.seq) == (created_seq, seq)
                 }
@@ -622,7 +637,11 @@ impl Disk {
     }
 
     fn first_history(&self, start: &[u8], prefix: &[u8]) -> Option<&KeyHistory> {
-        let (name, history) = self.histories.range(start.to_vec()..).next()?;
+        // `start` may be the index key of a record.
+        let split_key = start.split_last_chunk::<{ RecordKey::SEQ_SUFFIX_LEN }>();
+        let split_key = split_key.and_then(|(name, _)| self.histories.get_key_value(name));
+        let (name, history) =
+            split_key.or_else(|| self.histories.range(start.to_vec()..).next())?;
         name.starts_with(prefix).then_some(history)
     }
 
@@ -643,12 +662,17 @@ impl Disk {
         let Some(KeyHistory { records, .. }) = self.histories.get(record_key.as_bytes()) else {
             return;
         };
+        let mut newest = BTreeMap::new();
+        for new in records.values() {
+            let header = &new.record.header;
+            let is_first = header.seq == header.created_seq && header.has_native_id();
+            if !is_first && self.watermarks.covers(new.slot, header.seq) {
+                let seq = newest.entry(header.version).or_insert(header.seq);
+                *seq = header.seq.max(*seq);
+            }
+        }
         let is_superseded = |old: &StoredRecord| {
-            records.values().any(|new| {
-                new.record.header.version == old.record.header.version
-                    && new.record.header.seq > old.record.header.seq
-                    && self.watermarks.covers(new.slot, new.record.header.seq)
-            })
+            newest.get(&old.record.header.version) > Some(&old.record.header.seq)
         };
         let removed = records.iter().filter(|(_, stored)| is_superseded(stored));
         let removed: Vec<SortKey> = removed.map(|(key, _)| *key).collect();
@@ -693,6 +717,18 @@ impl Disk {
             .flat_map(|history| history.records.values())
             .any(|stored| stored.record.files.contains(data))
     }
+}
+
+/// Truncates a key's records at the window's limit, and returns the first that was removed.
+fn split_at_limit<'r>(
+    records: &mut Vec<&'r StoredRecord>,
+    window: Window,
+) -> Option<&'r StoredRecord> {
+    let created_seq = |index: usize| records[index].record.header.created_seq;
+    let is_end =
+        |len: &usize| window.is_filled_by(*len) && created_seq(len - 1) != created_seq(*len);
+    let len = (1..records.len()).find(is_end)?;
+    records.drain(len..).next()
 }
 
 fn sort_key(created_seq: SequenceNumber, seq: SequenceNumber) -> SortKey {

@@ -12,6 +12,7 @@ use super::fixture::{
 use crate::api::{Commit, CommitWatermark, NO_SHARD, Scan, VersionSelector, WatermarkUpdate};
 use crate::heal_watermarks::HealWatermarks;
 use crate::record_key::{KeySpace, RecordKey};
+use crate::window::Window;
 
 async fn new_harness(factory: &mut impl DriveFactory) -> Harness {
     Harness::new(factory.create().await)
@@ -339,4 +340,45 @@ pub(super) async fn scan_above_omits_covered_records(factory: &mut impl DriveFac
     ];
     // The barriers are in another slot.
     assert_eq!(found.map(Arc::new).collect::<Vec<_>>(), expected);
+}
+
+pub(super) async fn windows_split_a_key_between_versions(factory: &mut impl DriveFactory) {
+    let harness = new_harness(factory).await;
+    let record_key = object("k");
+    for (created, sequence) in [(1, 1), (2, 2), (3, 3), (4, 4), (5, 5), (4, 6)] {
+        let record = RecordBuilder::with_seqs(seq_at(created), seq_at(sequence));
+        harness.commit(&record_key, &record).await;
+    }
+    harness.commit(&object("l"), &RecordBuilder::new(7)).await;
+    let mut scan = Scan {
+        selector: VersionSelector::Headers(Window::first(2)),
+        ..prefix_scan("")
+    };
+    let mut pages = Vec::new();
+    loop {
+        let page = harness.page(scan.clone()).await;
+        let sequences = page.records.iter().map(|record| record.header.seq.sequence);
+        pages.push(sequences.collect::<Vec<_>>());
+        let Some(next) = page.next else { break };
+        scan.start = next;
+    }
+    assert_eq!(pages, [vec![5, 6, 4], vec![3, 2], vec![1, 7]]);
+
+    let middle = Window::of_range(&(seq_at(2)..=seq_at(4)));
+    let limited = Window {
+        max_records: 1,
+        ..middle
+    };
+    for (window, expected) in [(middle, &[6, 4, 3, 2][..]), (limited, &[6, 4])] {
+        for (selector, is_full) in [
+            (VersionSelector::Window(window), true),
+            (VersionSelector::Headers(window), false),
+        ] {
+            let records = harness.records(&record_key, selector).await;
+            let sequences = records.iter().map(|record| record.header.seq.sequence);
+            assert_eq!(sequences.collect::<Vec<_>>(), expected, "{selector:?}");
+            let mut records = records.iter();
+            assert!(records.all(|record| record.record.is_some() == is_full));
+        }
+    }
 }
