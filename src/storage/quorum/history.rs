@@ -1,6 +1,7 @@
 //! The version history of a record key, and the classification of records as committed or void.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use types::{RecordHeader, RecordKind, SequenceNumber, VersionId};
 
@@ -69,6 +70,15 @@ impl History {
     /// Returns the newest version that is not a tombstone. It may be a delete marker.
     pub fn current(&self) -> Option<&DecidedRecord> {
         self.versions.iter().find(|version| !version.is_tombstone())
+    }
+
+    /// Keeps only the records whose `created_seq` is in `range`.
+    pub fn restrict_to(&mut self, range: &RangeInclusive<SequenceNumber>) {
+        let is_inside = |header: &RecordHeader| range.contains(&header.created_seq);
+        self.versions.retain(|version| is_inside(&version.header));
+        self.void.retain(is_inside);
+        self.presumed.retain(is_inside);
+        self.prev = None;
     }
 
     /// Returns the `prev` for the first record of a new version: the newest decided `created_seq`,
@@ -140,7 +150,7 @@ pub(crate) fn classify(records: &[MergedRecord]) -> Vec<CommitState> {
 
 /// Returns whether the record is a null version written without a recovery read (rule 3, shortcut).
 /// It replaces older null versions and proves nothing about other versions.
-fn is_blind_put(header: &RecordHeader) -> bool {
+pub(crate) fn is_blind_put(header: &RecordHeader) -> bool {
     header.version == VersionId::Null && header.prev == SequenceNumber::ZERO
 }
 

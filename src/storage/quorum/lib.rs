@@ -52,6 +52,7 @@ mod read;
 mod recovery;
 mod responses;
 mod sequencer;
+mod survey;
 mod tally;
 #[cfg(test)]
 mod testing;
@@ -70,6 +71,7 @@ pub use read::{ReadDecision, VersionsDecision, decide_read, decide_reread, decid
 pub use recovery::{RecoveryDecision, decide_recovery, decide_recovery_excluding};
 pub use responses::{QuorumResponses, ReplicaRecord, VersionSelector};
 pub use sequencer::Sequencer;
+pub use survey::HistorySurvey;
 pub use tally::{CommitTally, TallyStatus, can_start_commit};
 pub use undecidable::{decide_recovery_presuming, history_before, presumed_listing};
 pub use write_policy::{WritePolicy, is_write_quorum};

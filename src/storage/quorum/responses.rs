@@ -1,11 +1,13 @@
 //! Collects and merges the responses of an erasure set's drives for one record key.
 
 use std::cmp::Reverse;
+use std::ops::RangeInclusive;
 
 use types::{RecordHeader, RecordKind, SequenceNumber, VersionId};
 
 use crate::drive_mask::DriveMask;
 use crate::mutants::{ProtocolRule, is_rule_disabled};
+use crate::undecidable::rewrite;
 use crate::write_policy::is_write_quorum;
 
 /// One drive's copy of a record.
@@ -29,12 +31,14 @@ pub enum VersionSelector {
     Id(SequenceNumber),
     /// All records of the null version.
     Null,
+    /// All records whose `created_seq` is between these two, inclusively and oldest first.
+    Range(SequenceNumber, SequenceNumber),
     /// All records of all versions.
     All,
 }
 
 impl VersionSelector {
-    /// Returns whether the responses show nothing about other versions.
+    /// Returns whether the responses may omit the versions that exclude a selected one.
     pub(crate) fn is_single_version(self) -> bool {
         !matches!(self, Self::Current | Self::All)
     }
@@ -46,6 +50,7 @@ impl VersionSelector {
             Self::CreatedAt(created_seq) => header.created_seq == created_seq,
             Self::Id(id) => header.version == VersionId::Versioned(id),
             Self::Null => header.version == VersionId::Null,
+            Self::Range(oldest, newest) => (oldest..=newest).contains(&header.created_seq),
         }
     }
 }
@@ -146,6 +151,29 @@ impl QuorumResponses {
             Some(DriveResponse::Voted(records) | DriveResponse::Rebuilding(records)) => records,
             _ => &[],
         }
+    }
+
+    /// Returns the headers in all responses, once for each drive that has them.
+    pub fn headers(&self) -> impl Iterator<Item = &RecordHeader> {
+        let records = (0..self.drives()).flat_map(|drive_index| self.records_of(drive_index));
+        records.map(|record| &record.header)
+    }
+
+    /// Returns the lowest `created_seq` that all responses reach, if drives stop at the first
+    /// change of `created_seq` after `max_records`. Returns `None` if no response is that long.
+    pub fn common_end(&self, max_records: usize) -> Option<SequenceNumber> {
+        let responses = (0..self.drives()).map(|drive_index| self.records_of(drive_index));
+        let filled = responses.filter(|records| records.len() >= max_records);
+        let ends = filled.filter_map(|records| Some(records.last()?.header.created_seq));
+        ends.max()
+    }
+
+    /// Returns the same responses with only the records whose `created_seq` is in `range`.
+    #[must_use]
+    pub fn within(&self, range: &RangeInclusive<SequenceNumber>) -> Self {
+        rewrite(self, |record| {
+            range.contains(&record.header.created_seq).then_some(record)
+        })
     }
 
     /// Returns the drives whose responses contain this record.

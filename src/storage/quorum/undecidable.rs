@@ -70,7 +70,7 @@ pub fn history_before(responses: &QuorumResponses, header: &RecordHeader) -> Opt
     }))
 }
 
-fn presume_all(responses: &QuorumResponses) -> Option<History> {
+pub(crate) fn presume_all(responses: &QuorumResponses) -> Option<History> {
     match presume(responses, &[], true) {
         RecoveryDecision::Decided(history) => Some(history),
         _ => None,
@@ -119,7 +119,7 @@ fn annotate(mut history: History, presumed: Vec<RecordHeader>) -> History {
     history
 }
 
-fn rewrite(
+pub(crate) fn rewrite(
     responses: &QuorumResponses,
     map: impl Fn(ReplicaRecord) -> Option<ReplicaRecord>,
 ) -> QuorumResponses {
