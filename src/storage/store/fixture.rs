@@ -19,6 +19,7 @@ impl StoreServices {
             transport: Arc::new(NoPeers),
             upload_pool: UploadPool::default(),
             inline_memory: 64 << 20,
+            history_window_len: 4,
             local_node: None,
             version_mac: None,
             bucket_state: Arc::new(NoSettings),

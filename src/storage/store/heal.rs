@@ -8,6 +8,8 @@
 //! records and reports a loss only while it holds the lock: a concurrently replaced version also
 //! lacks shards. After such a release it does not check intact versions again, so that a round
 //! eventually fits between two client requests.
+//!
+//! A long history is healed in the same way, one [window](windows) at a time.
 
 pub(crate) mod damage;
 pub(crate) mod forward;
@@ -18,8 +20,10 @@ pub(crate) mod rebuild;
 pub(crate) mod scan;
 mod scope;
 pub(crate) mod scrub;
+mod windows;
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,7 +38,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use quorum::{
     DecidedRecord, DriveMask, HealPlan, History, ProtocolRule, QuorumResponses, RecoveryDecision,
-    ShardHealth, decide_recovery_presuming, is_rule_disabled,
+    ShardHealth, is_rule_disabled,
 };
 use tokio::time::{Instant, timeout};
 use types::{BucketId, DataLocation, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot};
@@ -44,8 +48,9 @@ use crate::commit::replicate_record;
 use crate::commit::rewrite::{fetch_record, first_extent, rebuild_payload, recommit};
 use crate::counters::HealEvent;
 use crate::error::{Cause, Error};
-use crate::heal::lost::RepairRound;
+use crate::heal::lost::{DamageList, RepairRound};
 use crate::heal::parts::{VersionRepair, too_few_valid_shards};
+use crate::heal::windows::{HealWindow, LongHistory, RoundInput};
 use crate::multipart::cleanup::{NOT_ALL_RESPOND, clean_up_orphan_part};
 use crate::protocol::heal::{DamageKind, DamagedVersion, HealDepth, KeyHealReport};
 use crate::record::metadata::Extent;
@@ -57,7 +62,8 @@ use crate::shards::inline::{self, KeyRef};
 
 /// How often heal checks whether a client is waiting for the key's lock.
 const YIELD_INTERVAL: Duration = Duration::from_millis(500);
-/// The limit to which that interval grows for a busy key during a rebuild.
+/// The limit to which that interval grows for a busy key during a rebuild. From then on, heal
+/// releases the lock only to read and write shards.
 const REBUILD_YIELD_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// Whether heal repairs what it finds.
@@ -89,7 +95,9 @@ pub(crate) struct HealTarget<'a> {
     /// Whether a drive had a record without its shard file.
     file_missing: AtomicBool,
     /// The damaged versions that the last round found.
-    pub(crate) damaged: Mutex<Vec<DamagedVersion>>,
+    pub(crate) damaged: Mutex<DamageList>,
+    /// The last damaged version in the newer windows of a long history.
+    newer_damage: DamageList,
     /// Whether a round has released the lock to a client.
     has_yielded: bool,
     /// How long one step of a round may keep a client waiting.
@@ -146,6 +154,7 @@ pub(crate) async fn heal_and_report(
         mode,
         file_missing: AtomicBool::new(false),
         damaged: Mutex::default(),
+        newer_damage: DamageList::default(),
         has_yielded: false,
         yield_interval: YIELD_INTERVAL,
         intact: Mutex::default(),
@@ -153,7 +162,7 @@ pub(crate) async fn heal_and_report(
     let started = Instant::now();
     let report = target.run().await;
     let is_lost = report.as_ref().is_ok_and(|report| report.lost > 0);
-    let mut damaged = target.damaged.into_inner();
+    let mut damaged = target.damaged.into_inner().versions;
     damaged.retain(|_| report.is_ok());
     let file_missing = target.file_missing.into_inner();
     if file_missing && !is_unrepaired {
@@ -194,6 +203,8 @@ enum RoundOutcome {
     Done,
     /// Something changed or is uncertain. Contains the guard unless the lock was released.
     Continue(Option<KeyGuard>),
+    /// The history must be surveyed before heal can continue.
+    Survey(LongHistory),
 }
 
 /// Returns whether a drive could read all of its records of a key.
@@ -233,25 +244,33 @@ fn is_shadowed(votes: &QuorumResponses, history: &History) -> bool {
 }
 
 impl HealTarget<'_> {
-    async fn run(&mut self) -> Result<KeyHealReport, Error> {
-        let mut report = KeyHealReport::unknown(self.set.len());
+    /// Heals the key or one window of it. Stops early if it returns a history to survey.
+    async fn run_rounds(
+        &mut self,
+        mut window: Option<&mut HealWindow<'_>>,
+        report: &mut KeyHealReport,
+    ) -> Result<Option<LongHistory>, Error> {
         let mut unreadable = Vec::new();
         let mut stale_before = None;
         let mut held = None;
         let mut rounds = 0;
-        while rounds < MAX_ROUNDS + unreadable.len() {
+        // A window may spend one round before it is widened.
+        let max_rounds = MAX_ROUNDS + usize::from(window.is_some());
+        while rounds < max_rounds + unreadable.len() {
             rounds += 1;
             let guard = match held.take() {
                 Some(guard) => guard,
                 None => {
                     let guard = self.lock().await?;
                     if let Some(cleanup) = self.clean_up_if_orphan(&guard).await? {
-                        return Ok(cleanup);
+                        *report = cleanup;
+                        return Ok(None);
                     }
                     guard
                 }
             };
-            let round = match self.run_round(guard, &mut unreadable, &mut report).await {
+            let round = self.run_round(guard, window.as_deref_mut(), &mut unreadable, report);
+            let round = match round.await {
                 Err(error) if error == YIELDED_TO_CLIENT && self.extend_yield_interval() => {
                     continue;
                 }
@@ -262,7 +281,8 @@ impl HealTarget<'_> {
                 report.stale_before = *stale_before.get_or_insert(report.stale_after);
             }
             match round {
-                RoundOutcome::Done => return Ok(report),
+                RoundOutcome::Done => return Ok(None),
+                RoundOutcome::Survey(history) => return Ok(Some(history)),
                 RoundOutcome::Continue(kept) => held = kept,
             }
             if held.is_none() {
@@ -270,7 +290,7 @@ impl HealTarget<'_> {
                 self.extend_yield_interval();
             }
         }
-        held.map(|_| report).ok_or(YIELDED_TO_CLIENT)
+        held.map(|_| None).ok_or(YIELDED_TO_CLIENT)
     }
 
     /// Gives later rounds more time if a drive is rebuilding, because one unhealed key keeps it out
@@ -298,6 +318,20 @@ impl HealTarget<'_> {
                 Err(_) => {}
             }
         }
+    }
+
+    /// Awaits a step that needs the lock. Like [`Self::cancel_if_contended`], except that a rebuild
+    /// eventually keeps clients waiting. The drives' timeouts limit that wait.
+    async fn run_locked<T>(
+        &self,
+        guard: &KeyGuard,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Error> {
+        if self.yield_interval >= REBUILD_YIELD_INTERVAL_MAX {
+            return Ok(work.await);
+        }
+        let result = self.cancel_if_contended(guard, work).await;
+        result.ok_or(YIELDED_TO_CLIENT)
     }
 
     /// Runs `work` to completion, but releases the lock if it is slow and a client is waiting.
@@ -372,13 +406,23 @@ impl HealTarget<'_> {
     async fn run_round(
         &self,
         guard: KeyGuard,
+        mut window: Option<&mut HealWindow<'_>>,
         unreadable: &mut Vec<SequenceNumber>,
         report: &mut KeyHealReport,
     ) -> Result<RoundOutcome, Error> {
         let slot = self.key_ref.slot;
         let lease = self.set.leaseholder.lease(slot)?;
-        let mut responses = self.fenced_read_all(&guard, lease).await?;
-        let mut history = match decide_recovery_presuming(&responses.votes, unreadable) {
+        let read = self.read_round(lease, window.as_deref_mut(), unreadable);
+        let RoundInput {
+            mut responses,
+            votes,
+            decision,
+            may_collect,
+        } = match self.run_locked(&guard, read).await?? {
+            ControlFlow::Continue(input) => input,
+            ControlFlow::Break(history) => return Ok(RoundOutcome::Survey(history)),
+        };
+        let mut history = match decision {
             RecoveryDecision::Decided(history) => history,
             RecoveryDecision::Recommit { header, sources } => {
                 let record_key = &self.key_ref.record_key;
@@ -402,16 +446,23 @@ impl HealTarget<'_> {
                 return Err(Error::Unavailable(Cause::ReadQuorum));
             }
         };
-        let votes = responses.votes.clone();
         self.exclude_corrupt_records(&mut responses);
         let round = RepairRound {
             lease,
             responses: &responses,
             votes: &votes,
         };
+        let has_repaired = report.repaired > 0;
         let repaired = self
             .unlock_if_contended(guard, self.repair(&round, &mut history, report))
             .await;
+        let is_unexpected = match repaired.0 {
+            Ok(repairs_again) => report.is_damaged() || has_repaired && repairs_again,
+            Err(_) => true,
+        };
+        if is_unexpected && window.is_some_and(|window| window.widen_if_replaceable(&votes)) {
+            return Ok(RoundOutcome::Continue(repaired.1));
+        }
         // Another round cannot help offline drives.
         let online_drives_healthy = !report.is_damaged()
             && report
@@ -429,10 +480,8 @@ impl HealTarget<'_> {
             (Err(error), Some(_)) => return Err(error),
             (_, guard) => return Ok(RoundOutcome::Continue(guard)),
         };
-        let discarded = self
-            .cancel_if_contended(&guard, self.discard(lease, &votes, &history, report))
-            .await;
-        Ok(if discarded.ok_or(YIELDED_TO_CLIENT)? {
+        let discard = self.discard(lease, &votes, &history, may_collect, report);
+        Ok(if self.run_locked(&guard, discard).await? {
             RoundOutcome::Continue(Some(guard))
         } else {
             RoundOutcome::Done
@@ -461,38 +510,47 @@ impl HealTarget<'_> {
         }
     }
 
-    /// Performs a fenced read of all versions on every drive.
-    async fn fenced_read_all(
+    /// Performs fenced reads on every drive, and concatenates each drive's records.
+    ///
+    /// `errors` has one entry per drive and collects their failures. A drive that already has one
+    /// is not queried.
+    async fn read_drives(
         &self,
-        guard: &KeyGuard,
         lease: Lease,
+        selectors: &[VersionSelector],
+        errors: &mut [Option<drive::Error>],
     ) -> Result<DriveResponses, Error> {
         let set = self.set;
-        let request = RecordsRequest {
+        let request = |selector: &VersionSelector| RecordsRequest {
             raise_fence: Some(lease.fence),
             slot: self.key_ref.slot,
             record_key: Arc::clone(&self.key_ref.record_key),
-            selector: VersionSelector::All,
+            selector: *selector,
             frames: InlineFrames::All,
         };
         let roles: Vec<_> = (0..set.len())
             .map(|drive_index| set.quorum_role(drive_index))
             .collect();
-        let results = join_all(
-            set.drives
-                .iter()
-                .map(|drive| drive.read_records(request.clone())),
-        );
-        let results = self
-            .cancel_if_contended(guard, results)
-            .await
-            .ok_or(YIELDED_TO_CLIENT)?;
+        let mut reads = Vec::new();
+        for (drive, error) in set.drives.iter().zip(errors.iter().cloned()) {
+            reads.push(async move {
+                error.map_or(Ok(()), Err)?;
+                let mut records = DriveRecords::new();
+                for selector in selectors {
+                    records.extend(drive.read_records(request(selector)).await?);
+                }
+                Ok::<_, drive::Error>(records)
+            });
+        }
+        let results = join_all(reads).await;
         let mut responses = DriveResponses::new(set.len());
-        let drive_indices = roles.into_iter().enumerate();
-        for ((drive_index, role), response) in drive_indices.zip(results) {
+        let drive_indices = roles.into_iter().enumerate().zip(errors);
+        for (((drive_index, role), error), response) in drive_indices.zip(results) {
+            *error = response.as_ref().err().cloned();
             match response {
                 Ok(records) => {
-                    set.add_response(&request, &mut responses, drive_index, role, records)
+                    let request = request(&VersionSelector::All);
+                    set.add_response(&request, &mut responses, drive_index, role, records);
                 }
                 Err(drive::Error::Fenced { .. }) => {
                     set.handle_fenced(lease).await;
@@ -621,13 +679,14 @@ impl HealTarget<'_> {
         lease: Lease,
         votes: &QuorumResponses,
         history: &History,
+        may_collect: bool,
         report: &mut KeyHealReport,
     ) -> bool {
         // Parts are left to the upload's cleanup, because an object may reference their files.
         // Relocating keys keep their tombstones: a listing that scanned one set too early must see
         // that the key has left the other.
         let is_relocating = self.set.relocating_slots.read().contains(self.key_ref.slot);
-        if self.key_ref.record_key.space() != KeySpace::Parts && !is_relocating {
+        if may_collect && self.key_ref.record_key.space() != KeySpace::Parts && !is_relocating {
             let all: Vec<usize> = (0..self.set.len()).collect();
             let collectable = quorum::collectable_tombstones(votes, &history.versions, lease.epoch);
             for batch in collectable.chunks(TOMBSTONE_BATCH_LEN) {

@@ -124,7 +124,7 @@ pub use record::receipt::{Receipt, ReceiptState};
 pub use set::SetConfig;
 pub use set::bucket_state::{BucketStateSource, ClusterClock};
 pub use set::lifecycle_source::{LifecycleChange, LifecycleSource};
-pub use set::services::StoreServices;
+pub use set::services::{HISTORY_WINDOW_LEN, StoreServices};
 pub use shards::Verification;
 pub use shards::staging::Body;
 pub use shards::stream::StoredVersion;

@@ -9,13 +9,14 @@ pub(crate) mod versions;
 
 use std::sync::Arc;
 
-use drive::{KeySpace, RecordKey, Scan, VersionSelector};
+use drive::{KeySpace, RecordKey, Scan, VersionSelector, Window};
 use futures_util::future::join_all;
 use quorum::ListDecision;
-use types::{BucketId, ObjectKey, RecordHeader, Slot};
+use types::{BucketId, ObjectKey, RecordHeader, Slot, VersionId};
 
 use crate::error::Error;
 use crate::list::scan::SetScan;
+use crate::object::history::Excerpt;
 use crate::pools::PoolMap;
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
@@ -75,10 +76,12 @@ pub(crate) trait ListView {
     where
         I: Iterator<Item = (&'a RecordHeader, bool)> + Clone;
 
-    /// Reads a key for which the scans are inconclusive.
+    /// Reads a key for which the scans are inconclusive. `excerpt` is set if its history is long,
+    /// and suffices for the page.
     fn read_key(
         set: &Arc<ErasureSet>,
         loc: &KeyLocation,
+        excerpt: Option<Excerpt>,
     ) -> impl Future<Output = Result<Option<Self::Item>, Error>> + Send;
 
     /// Combines the results for a relocating key that two sets have.
@@ -102,6 +105,7 @@ impl ListView for CurrentView {
     async fn read_key(
         set: &Arc<ErasureSet>,
         loc: &KeyLocation,
+        _: Option<Excerpt>,
     ) -> Result<Option<RecordHeader>, Error> {
         let found = set.listed_current(loc).await?;
         Ok(found.filter(|header| header.kind == types::RecordKind::Object))
@@ -121,8 +125,8 @@ impl ListView for CurrentView {
 pub(crate) enum ListStart {
     /// After the marker key.
     AfterMarker,
-    /// At the marker key, because the previous page had only some of its versions.
-    AtMarker,
+    /// After this version of the marker key.
+    AfterVersion(VersionId),
 }
 
 /// Converts a listing request into an index scan.
@@ -179,6 +183,7 @@ impl<T> MergeItem<T> {
 struct SetListing<V: ListView> {
     scan: SetScan,
     locator: KeyLocator,
+    list_start: ListStart,
     peeked: Option<MergeItem<V::Item>>,
     /// Whether `peeked` was taken. It is not loaded again after a page's last entry, because that
     /// could fetch another page from the drives.
@@ -205,11 +210,18 @@ impl<V: ListView> SetListing<V> {
         request: &ListRequest,
         list_start: ListStart,
     ) -> Result<Self, Error> {
-        let scan = build_scan(request, list_start, V::SELECTOR);
+        let selector = match V::SELECTOR {
+            VersionSelector::All => {
+                VersionSelector::Headers(Window::first(set.services.history_window_len))
+            }
+            selector => selector,
+        };
+        let scan = build_scan(request, list_start, selector);
         let is_grouped = |key: &str| common_prefix(request, key).is_some();
         let mut listing = Self {
             scan: SetScan::start_share(set, scan, divisor, is_grouped).await?,
             locator,
+            list_start,
             peeked: None,
             is_consumed: false,
         };
@@ -225,7 +237,9 @@ impl<V: ListView> SetListing<V> {
                 ListDecision::Include(item) => Some(item),
                 ListDecision::Omit => None,
                 ListDecision::Undecided => {
-                    self.read_key(&self.scan.set, request, &entry.key).await?
+                    let excerpt = entry.is_long.then(|| self.excerpt(request, &entry.key));
+                    self.read_key(&self.scan.set, request, &entry.key, excerpt)
+                        .await?
                 }
             };
             let item = match item {
@@ -261,17 +275,35 @@ impl<V: ListView> SetListing<V> {
         Ok(())
     }
 
+    /// Returns the part of a key's history that the page can show, and one more version.
+    fn excerpt(&self, request: &ListRequest, key: &str) -> Excerpt {
+        let after = match self.list_start {
+            ListStart::AfterVersion(version) if request.after.as_deref() == Some(key) => {
+                Some(version)
+            }
+            _ => None,
+        };
+        let len = common_prefix(request, key).map_or(request.max_entries + 1, |_| 1);
+        Excerpt { after, len }
+    }
+
     /// Reads one key as GET would.
     async fn read_key(
         &self,
         set: &Arc<ErasureSet>,
         request: &ListRequest,
         key: &str,
+        excerpt: Option<Excerpt>,
     ) -> Result<Option<V::Item>, Error> {
         let key = ObjectKey::parse(key)?;
         let record_key = Arc::new(RecordKey::object(request.bucket, &key));
         let slot = (self.locator.slot_of)(&key);
-        V::read_key(set, &KeyLocation::without_rotation(record_key, slot)).await
+        V::read_key(
+            set,
+            &KeyLocation::without_rotation(record_key, slot),
+            excerpt,
+        )
+        .await
     }
 
     /// Reads a relocating key from the sets to which it may have moved.
@@ -293,9 +325,9 @@ impl<V: ListView> SetListing<V> {
         let in_source = if source.number == self.scan.set.number {
             None
         } else {
-            self.read_key(&source, request, key).await?
+            self.read_key(&source, request, key, None).await?
         };
-        let in_target = self.read_key(&target, request, key).await?;
+        let in_target = self.read_key(&target, request, key, None).await?;
         Ok(in_source.into_iter().chain(in_target).reduce(V::merge))
     }
 }

@@ -3,5 +3,6 @@
 mod delete;
 pub(crate) mod foreign;
 pub(crate) mod get;
+pub(crate) mod history;
 pub(crate) mod lock;
 mod put;

@@ -75,6 +75,7 @@ impl StartupContext<'_> {
             transport,
             upload_pool: topology.options.limits.upload_pool.clone(),
             inline_memory: topology.options.limits.upload_pool.capacity() / 2,
+            history_window_len: store::HISTORY_WINDOW_LEN,
             local_node: Some(topology.node_id),
             version_mac: Some(VersionMac::new(cluster_state.keyring_root())),
             bucket_state: Arc::new(ClusterBucketState::new(cluster_state)),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{InlineFrames, RecordKey, RecordsRequest, VersionSelector};
+use drive::{InlineFrames, RecordKey, RecordsRequest, VersionSelector, Window};
 use quorum::{
     History, ProtocolRule, RecoveryDecision, decide_recovery_excluding, decide_recovery_presuming,
     is_rule_disabled,
@@ -247,10 +247,15 @@ fn matches_selector(selector: VersionSelector, header: &RecordHeader) -> bool {
         }
         VersionSelector::Id(id) => header.version == VersionId::Versioned(id),
         VersionSelector::Null => header.version == VersionId::Null,
+        VersionSelector::Window(window) | VersionSelector::Headers(window) => {
+            window.range().contains(&header.created_seq)
+        }
+        VersionSelector::FirstLate => false,
     }
 }
 
-/// Converts a drive's version selector into that of the `quorum` crate.
+/// Converts a drive's version selector into that of the `quorum` crate. A window must not have a
+/// record limit.
 pub(crate) fn quorum_scope(selector: VersionSelector) -> quorum::VersionSelector {
     match selector {
         VersionSelector::Latest => quorum::VersionSelector::Current,
@@ -259,6 +264,14 @@ pub(crate) fn quorum_scope(selector: VersionSelector) -> quorum::VersionSelector
         }
         VersionSelector::Id(id) => quorum::VersionSelector::Id(id),
         VersionSelector::Null => quorum::VersionSelector::Null,
+        VersionSelector::Headers(window) if window == Window::whole() => {
+            quorum::VersionSelector::All
+        }
+        VersionSelector::Window(window) | VersionSelector::Headers(window) => {
+            quorum::VersionSelector::Range(window.oldest, window.newest)
+        }
+        // Drives can respond with different versions, so this decides none.
+        VersionSelector::FirstLate => quorum::VersionSelector::CreatedAt(SequenceNumber::ZERO),
         VersionSelector::All => quorum::VersionSelector::All,
     }
 }

@@ -30,6 +30,14 @@ pub(crate) struct RepairRound<'a> {
     pub(crate) votes: &'a QuorumResponses,
 }
 
+/// Damaged versions, newest first.
+#[derive(Clone, Default)]
+pub(crate) struct DamageList {
+    pub(crate) versions: Vec<DamagedVersion>,
+    /// Whether the last one would revert to the next version in the history.
+    needs_previous: bool,
+}
+
 impl HealTarget<'_> {
     /// Repairs and counts all versions, and records the damaged ones.
     ///
@@ -41,10 +49,11 @@ impl HealTarget<'_> {
         report: &mut KeyHealReport,
     ) -> Result<History, Error> {
         let mut intact = history.clone();
-        let mut damaged = Vec::<DamagedVersion>::new();
         intact.versions.clear();
-        // Whether the last damaged version would revert to the next version in the history.
-        let mut needs_previous = false;
+        let DamageList {
+            versions: mut damaged,
+            mut needs_previous,
+        } = self.newer_damage.clone();
         for version in &history.versions {
             let header = version.header;
             let is_presumed = history.presumed.contains(&header);
@@ -87,7 +96,10 @@ impl HealTarget<'_> {
             report.undecidable += u64::from(damage.kind == DamageKind::Undecidable);
             damaged.push(damage);
         }
-        *self.damaged.lock() = damaged;
+        *self.damaged.lock() = DamageList {
+            versions: damaged,
+            needs_previous,
+        };
         Ok(intact)
     }
 

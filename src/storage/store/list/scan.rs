@@ -45,6 +45,23 @@ impl Cursor {
         Ok(())
     }
 
+    /// Returns whether the page ends inside a key, before some of its records.
+    pub(crate) fn ends_inside(&self, record_key: &[u8]) -> bool {
+        let next = self.page.next.as_deref();
+        let suffix = next.and_then(|next| next.strip_prefix(record_key));
+        suffix.is_some_and(|suffix| suffix.len() == RecordKey::SEQ_SUFFIX_LEN)
+    }
+
+    /// Makes the next page start after the last key of this one, even if that key is incomplete.
+    fn skip_rest_of_last_key(&mut self) {
+        let last = self.page.records.last();
+        if let Some(record_key) = last.and_then(|record| self.key_of(record))
+            && self.ends_inside(record_key)
+        {
+            self.page.next = Some(end_of_key(record_key));
+        }
+    }
+
     /// Returns whether the page has been consumed.
     pub(crate) fn is_exhausted(&self) -> bool {
         self.offset >= self.page.records.len()
@@ -63,6 +80,11 @@ impl Cursor {
             .take_while(|record| record.record_key == first.record_key);
         self.offset + same.count()
     }
+}
+
+/// Returns an index key between the records of this key and those of the next one.
+pub(crate) fn end_of_key(record_key: &[u8]) -> Vec<u8> {
+    [record_key, &[u8::MAX; RecordKey::SEQ_SUFFIX_LEN + 1]].concat()
 }
 
 /// A cursor index, and the index of the drive that is queried for its next page.
@@ -91,6 +113,8 @@ pub(crate) struct ScanEntry<T> {
     pub(crate) record_key: Vec<u8>,
     pub(crate) key: String,
     pub(crate) listing: ListDecision<T>,
+    /// Whether the key is undecided because a drive may have returned only some of its records.
+    pub(crate) is_long: bool,
 }
 
 impl SetScan {
@@ -333,6 +357,7 @@ impl SetScan {
                 page,
                 offset: 0,
             };
+            cursor.skip_rest_of_last_key();
         }
         let same = in_flight.extract_if(.., |request| request.0 == cursor_index);
         let same: Vec<usize> = same.map(|(_, drive_index)| drive_index).collect();
@@ -418,7 +443,14 @@ impl SetScan {
                 );
             }
         }
-        let listing = V::decide(self.set.len(), &responses);
+        let longest = responses.iter().flatten().map(ExactSizeIterator::len).max();
+        let window = self.scan.selector.window();
+        let is_long = window.is_some_and(|window| window.is_filled_by(longest.unwrap_or(0)));
+        let listing = if is_long {
+            ListDecision::Undecided
+        } else {
+            V::decide(self.set.len(), &responses)
+        };
         drop(responses);
         self.skipping_cursors.clear();
         for (cursor_index, cursor) in self.cursors.iter_mut().enumerate() {
@@ -437,6 +469,7 @@ impl SetScan {
             record_key: first,
             key,
             listing,
+            is_long,
         }))
     }
 }

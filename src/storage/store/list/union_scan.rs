@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use drive::{HealWatermarks, RecordKey, Scan, ScanPage, VersionSelector};
+use drive::{HealWatermarks, Scan, ScanPage, ScanRecord, VersionSelector, Window};
 use futures_util::future::join_all;
 use quorum::DriveMask;
-use types::RecordHeader;
+use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber};
 
-use crate::list::scan::Cursor;
+use crate::list::scan::{Cursor, end_of_key};
 use crate::set::ErasureSet;
 
 /// The page size, in records, while a drive's index is intact.
@@ -54,13 +54,50 @@ pub(crate) struct UnionScan {
     position_source: usize,
 }
 
-/// One record key with each drive's records.
+/// One record key with each drive's records, or with a [`Sample`] of them if its history is long.
 pub(crate) struct KeyReplicas {
     pub(crate) record_key: Vec<u8>,
     pub(crate) by_drive: Vec<DriveContent>,
     /// The highest disk position of the key's records on the drive that
     /// [`UnionScan::with_positions_of`] selects, or `u64::MAX` if it has none.
     pub(crate) disk_position: u64,
+    /// Whether the records of some `created_seq` in a long history are not all deleted.
+    has_live_version: bool,
+    /// Whether they are not consistent. The sample may omit them.
+    has_inconsistent_version: bool,
+}
+
+/// Selects the few versions of a long history that decide whether the key needs attention.
+///
+/// It has each drive's newest records, and the first version with each of these properties: it is
+/// not a tombstone, has a shard file, has parts, or has the tombstone from the lowest epoch so far.
+#[derive(Default)]
+struct Sample {
+    properties: [bool; 3],
+    drives: DriveMask,
+    oldest_tombstone: Option<types::Epoch>,
+}
+
+impl Sample {
+    /// Returns whether to keep `version`, which has the records of one `created_seq`.
+    fn selects(&mut self, version: &KeyReplicas) -> bool {
+        let before = (self.properties, self.drives, self.oldest_tombstone);
+        for header in version.headers() {
+            self.properties[0] |= header.kind != RecordKind::Tombstone;
+            self.properties[1] |= header.location == DataLocation::File;
+            self.properties[2] |= header.location == DataLocation::Parts;
+            if header.kind == RecordKind::Tombstone {
+                let oldest = self.oldest_tombstone.get_or_insert(header.seq.epoch);
+                *oldest = header.seq.epoch.min(*oldest);
+            }
+        }
+        for (drive_index, content) in version.by_drive.iter().enumerate() {
+            if matches!(content, DriveContent::Records(records) if !records.is_empty()) {
+                self.drives.insert(drive_index);
+            }
+        }
+        before != (self.properties, self.drives, self.oldest_tombstone)
+    }
 }
 
 /// What one drive stores for a record key.
@@ -83,7 +120,7 @@ impl KeyReplicas {
             .filter(|content| **content != DriveContent::Offline);
         let first = content.next();
         let readable = first.is_some_and(|first| *first != DriveContent::Unreadable);
-        readable && content.all(|content| Some(content) == first)
+        !self.has_inconsistent_version && readable && content.all(|content| Some(content) == first)
     }
 
     /// Returns whether every drive has either no record or a tombstone as its newest. Older records
@@ -96,22 +133,24 @@ impl KeyReplicas {
     }
 
     /// Returns whether the newest record of each version is the same tombstone on all responding
-    /// drives. Superseded records are ignored, because drives drop them independently.
+    /// drives. Superseded records are ignored, because drives drop them independently. In a long
+    /// history, only those with the same `created_seq` are.
     pub(crate) fn all_versions_deleted(&self) -> bool {
         let mut first = None;
-        self.by_drive.iter().all(|content| match content {
-            DriveContent::Offline => true,
-            DriveContent::Unreadable => false,
-            DriveContent::Records(records) => {
-                let mut records: Vec<&RecordHeader> = records.iter().collect();
-                records.sort_by_key(|header| (header.version, Reverse(header.seq)));
-                records.dedup_by_key(|header| header.version);
-                records
-                    .iter()
-                    .all(|header| header.kind == types::RecordKind::Tombstone)
-                    && *first.get_or_insert_with(|| records.clone()) == records
-            }
-        })
+        !self.has_live_version
+            && self.by_drive.iter().all(|content| match content {
+                DriveContent::Offline => true,
+                DriveContent::Unreadable => false,
+                DriveContent::Records(records) => {
+                    let mut records: Vec<&RecordHeader> = records.iter().collect();
+                    records.sort_by_key(|header| (header.version, Reverse(header.seq)));
+                    records.dedup_by_key(|header| header.version);
+                    records
+                        .iter()
+                        .all(|header| header.kind == types::RecordKind::Tombstone)
+                        && *first.get_or_insert_with(|| records.clone()) == records
+                }
+            })
     }
 
     /// Returns the record headers from all drives.
@@ -208,24 +247,82 @@ impl UnionScan {
 
     /// Returns the next key, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<KeyReplicas> {
+        // A drive with a corrupt range resumes after the last key that other drives returned.
+        for (cursor, state) in &mut self.cursors {
+            if *state == CursorState::Corrupt {
+                cursor.page.next = Some(self.position.clone());
+                *state = CursorState::Reading(1);
+            }
+        }
         self.refill().await;
         let next_keys = self
             .cursors
             .iter()
             .filter_map(|(cursor, _)| cursor.record_key());
         let record_key = next_keys.min()?.to_vec();
+        let position = end_of_key(&record_key);
+        let mut cursors = self.cursors.iter();
+        let replicas = if cursors.any(|(cursor, _)| cursor.ends_inside(&record_key)) {
+            self.sample_key(record_key).await
+        } else {
+            self.take_records(record_key, None)
+        };
+        self.position = position;
+        Some(replicas)
+    }
+
+    /// Compares a key that spans several pages, one `created_seq` at a time. Such a key has no
+    /// single disk position.
+    async fn sample_key(&mut self, record_key: Vec<u8>) -> KeyReplicas {
+        let mut sample = Sample::default();
+        let mut replicas = KeyReplicas {
+            record_key,
+            by_drive: vec![DriveContent::Records(Vec::new()); self.set.len()],
+            disk_position: u64::MAX,
+            has_live_version: false,
+            has_inconsistent_version: false,
+        };
+        loop {
+            let created_seq = |(cursor, _): &(Cursor, CursorState)| {
+                let record = cursor.page.records.get(cursor.offset)?;
+                (cursor.record_key()? == replicas.record_key).then_some(record.header.created_seq)
+            };
+            let newest = self.cursors.iter().filter_map(created_seq).max();
+            // After the last records, this still finds the drives that have failed.
+            let version = self.take_records(replicas.record_key.clone(), newest);
+            replicas.has_live_version |= !version.all_versions_deleted();
+            replicas.has_inconsistent_version |= !version.is_consistent();
+            let is_selected = sample.selects(&version);
+            for (kept, content) in replicas.by_drive.iter_mut().zip(version.by_drive) {
+                match (kept, content) {
+                    (DriveContent::Records(kept), DriveContent::Records(records)) => {
+                        kept.extend(records.into_iter().filter(|_| is_selected));
+                    }
+                    (_, DriveContent::Records(_)) => {}
+                    (kept, failure) => *kept = failure,
+                }
+            }
+            if newest.is_none() {
+                return replicas;
+            }
+            self.refill().await;
+        }
+    }
+
+    /// Consumes the records of a key in the current pages, or only those with one `created_seq`.
+    fn take_records(&mut self, record_key: Vec<u8>, only: Option<SequenceNumber>) -> KeyReplicas {
         let mut by_drive = vec![DriveContent::Offline; self.set.len()];
         let mut disk_position = None;
         for (cursor, state) in &mut self.cursors {
-            let end = match cursor.record_key() {
-                Some(name) if name == record_key => cursor.group_end(),
-                _ => cursor.offset,
+            let has_key = cursor.record_key() == Some(record_key.as_slice());
+            let rest = cursor.page.records.get(cursor.offset..).unwrap_or_default();
+            let is_taken = |record: &&ScanRecord| {
+                has_key
+                    && rest.first().map(|first| &first.record_key) == Some(&record.record_key)
+                    && only.is_none_or(|only| only == record.header.created_seq)
             };
-            let content = cursor
-                .page
-                .records
-                .get(cursor.offset..end)
-                .unwrap_or_default();
+            let len = rest.iter().take_while(is_taken).count();
+            let content = rest.get(..len).unwrap_or_default();
             if cursor.drive_index == self.position_source {
                 disk_position = content.iter().map(|record| record.disk_position).max();
             }
@@ -241,31 +338,23 @@ impl UnionScan {
                     CursorState::Failed => DriveContent::Offline,
                 };
             }
-            cursor.offset = end;
+            cursor.offset += len;
         }
-        self.position = [
-            record_key.as_slice(),
-            &[u8::MAX; RecordKey::SEQ_SUFFIX_LEN + 1],
-        ]
-        .concat();
-        Some(KeyReplicas {
+        KeyReplicas {
             record_key,
             by_drive,
             disk_position: disk_position.unwrap_or(u64::MAX),
-        })
+            has_live_version: false,
+            has_inconsistent_version: false,
+        }
     }
 
     /// Fetches pages for all exhausted cursors.
     ///
-    /// On corruption, a drive is retried with single-record pages. If that fails too, it resumes
-    /// after the next key that other drives return.
+    /// On corruption, a drive is retried with single-record pages. If that fails too, it becomes
+    /// [`CursorState::Corrupt`].
     async fn refill(&mut self) {
-        for (cursor, state) in &mut self.cursors {
-            if *state == CursorState::Corrupt {
-                cursor.page.next = Some(self.position.clone());
-                *state = CursorState::Reading(1);
-            }
-        }
+        let window = Window::first(self.set.services.history_window_len);
         loop {
             let is_due = |(cursor, state): &&mut (Cursor, CursorState)| {
                 let is_reading = matches!(state, CursorState::Reading(_));
@@ -285,7 +374,7 @@ impl UnionScan {
                     start: cursor.page.next.clone().unwrap_or_default(),
                     prefix: self.prefix.clone(),
                     delimiter: None,
-                    selector: VersionSelector::All,
+                    selector: VersionSelector::Headers(window),
                     max_records,
                 };
                 let above = self.above.clone();

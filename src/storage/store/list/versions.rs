@@ -7,8 +7,10 @@ use drive::VersionSelector;
 use quorum::ListDecision;
 use types::{RecordHeader, RecordKind, VersionId, sort_versions};
 
+use crate::commit::recovery::UNDECIDABLE;
 use crate::error::Error;
 use crate::list::{KeyLocator, ListRequest, ListStart, ListView, MergeItem, MergedListing};
+use crate::object::history::Excerpt;
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
 
@@ -46,7 +48,10 @@ pub struct VersionsPage {
     pub truncated: bool,
 }
 
-/// All versions of a key, including delete markers.
+/// The versions of a key, including delete markers.
+///
+/// A long history may be reduced to the page's excerpt, whose first version is either the
+/// current one or the marker.
 struct AllVersionsView;
 
 impl ListView for AllVersionsView {
@@ -63,8 +68,17 @@ impl ListView for AllVersionsView {
     async fn read_key(
         set: &Arc<ErasureSet>,
         loc: &KeyLocation,
+        excerpt: Option<Excerpt>,
     ) -> Result<Option<Vec<RecordHeader>>, Error> {
-        let versions = set.listed_versions(loc).await?;
+        let versions = match excerpt.filter(|_| set.has_majority()) {
+            Some(excerpt) => Box::pin(set.read_excerpt(loc, excerpt)).await,
+            None => Ok(None),
+        };
+        let versions = match versions {
+            Ok(Some(versions)) => versions,
+            Ok(None) | Err(UNDECIDABLE) => set.listed_versions(loc).await?,
+            Err(error) => return Err(error),
+        };
         Ok((!versions.is_empty()).then_some(versions))
     }
 
@@ -109,7 +123,7 @@ pub(crate) async fn list_versions(
         return Ok(page);
     }
     let start = match request.after_version {
-        Some(_) => ListStart::AtMarker,
+        Some(version) => ListStart::AfterVersion(version),
         None => ListStart::AfterMarker,
     };
     let mut merge = MergedListing::<AllVersionsView>::start(sets, locator, keys, start).await?;
@@ -148,8 +162,8 @@ pub(crate) async fn list_versions(
     Ok(page)
 }
 
-/// Returns keys with all their versions, newest first. The page ends with the key that brings the
-/// number of versions to the request's limit.
+/// Returns keys with their versions, newest first. The page ends with the key that brings the
+/// number of versions to the request's limit. A key that exceeds it alone may be incomplete.
 pub(crate) async fn list_histories(
     sets: &[Arc<ErasureSet>],
     locator: &KeyLocator,

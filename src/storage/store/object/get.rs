@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drive::{InlineFrames, Record, RecordsRequest, VersionSelector};
-use quorum::{DecidedRecord, ReadDecision, RecoveryDecision, VersionsDecision};
+use drive::{InlineFrames, Record, RecordsRequest, VersionSelector, Window};
+use quorum::{DecidedRecord, ReadDecision, RecoveryDecision};
 use types::{DataLocation, RecordHeader, RecordKind, VersionId};
 
 use crate::commit::recovery::{
@@ -267,65 +267,6 @@ impl ErasureSet {
         fetch_record(self, &loc.record_key, loc.slot, header).await
     }
 
-    /// Returns the live versions of a key, newest first. Reads from a read quorum (commit rule 7,
-    /// reads), and falls back to the leaseholder if the responses are inconclusive.
-    pub(crate) async fn read_history(
-        self: &Arc<Self>,
-        loc: &KeyLocation,
-    ) -> Result<Vec<RecordHeader>, Error> {
-        let request = RecordsRequest {
-            raise_fence: None,
-            slot: loc.slot,
-            record_key: Arc::clone(&loc.record_key),
-            selector: VersionSelector::All,
-            frames: InlineFrames::Small,
-        };
-        let drive_indices: Vec<usize> = (0..self.len()).collect();
-        let initial = self.standard.read_quorum();
-        let (found, _) = self
-            .query_drives(&request, &drive_indices, initial, |responses| {
-                match quorum::decide_versions(&responses.votes) {
-                    VersionsDecision::Return(found) => Some(Some(found)),
-                    VersionsDecision::Forward if responses.votes.pending().is_empty() => Some(None),
-                    VersionsDecision::Forward | VersionsDecision::Wait => None,
-                }
-            })
-            .await?;
-        if let Some(found) = found {
-            return Ok(live_versions(found));
-        }
-        if self.leaseholder.holds(loc.slot) {
-            let result = self.read_history_fenced(loc).await;
-            if self.is_final_result(loc.slot, &result) {
-                return result;
-            }
-        }
-        match self.dispatch(loc, KeyOp::ReadHistory).await? {
-            ForwardedResponse::History(headers) => Ok(headers),
-            _ => Err(UNEXPECTED_MESSAGE),
-        }
-    }
-
-    /// Like [`Self::read_history`], with a fenced read. This process must be the leaseholder.
-    pub(crate) async fn read_history_fenced(
-        self: &Arc<Self>,
-        loc: &KeyLocation,
-    ) -> Result<Vec<RecordHeader>, Error> {
-        let guard = self.leaseholder.lock(&loc.record_key).await?;
-        let recovered = recover_key(
-            self,
-            &guard,
-            &loc.record_key,
-            loc.slot,
-            VersionSelector::All,
-        )
-        .await?;
-        if !recovered.history.presumed.is_empty() {
-            return Err(UNDECIDABLE);
-        }
-        Ok(live_versions(recovered.history.versions))
-    }
-
     /// Returns the current version as a listing shows it, even if it is undecidable.
     pub(crate) async fn listed_current(
         self: &Arc<Self>,
@@ -362,7 +303,7 @@ impl ErasureSet {
             raise_fence: None,
             slot: loc.slot,
             record_key: Arc::clone(&loc.record_key),
-            selector: VersionSelector::All,
+            selector: VersionSelector::Headers(Window::whole()),
             frames: InlineFrames::Small,
         };
         let drive_indices: Vec<usize> = (0..self.len()).collect();

@@ -189,5 +189,6 @@ impl ErasureSet {
 
 /// Returns whether a request is an unfenced read of one version.
 fn is_lookup(request: &RecordsRequest) -> bool {
-    request.raise_fence.is_none() && request.selector != VersionSelector::All
+    let is_search = request.selector.is_history() || request.selector == VersionSelector::FirstLate;
+    request.raise_fence.is_none() && !is_search
 }

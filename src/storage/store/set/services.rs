@@ -12,6 +12,9 @@ use crate::protocol::transport::ForwardTransport;
 use crate::set::bucket_state::{BucketStateSource, ClusterClock};
 use crate::set::lifecycle_source::LifecycleSource;
 
+/// The default of [`StoreServices::history_window_len`].
+pub const HISTORY_WINDOW_LEN: usize = 256;
+
 /// The dependencies of a store. They apply from its first request on, and never change.
 ///
 /// There are no defaults outside tests, so that object lock or the queue cannot be left out.
@@ -23,6 +26,9 @@ pub struct StoreServices {
     /// The bytes that uncommitted inline objects above [`crate::INLINE_MAX`] may occupy. Further
     /// ones get shard files.
     pub inline_memory: u64,
+    /// A key with at least this many records on a drive is listed and healed in windows of that
+    /// length. Only tests deviate from [`HISTORY_WINDOW_LEN`].
+    pub history_window_len: usize,
     /// The node whose drives lookups prefer, if any.
     pub local_node: Option<NodeId>,
     /// Authenticates encrypted versions. Only tests run without it.
