@@ -2,24 +2,32 @@
 //!
 //! A scanner only nominates the key. The leaseholder reads its history under the key's lock,
 //! evaluates its own copy of the rules, and deletes as for a client.
+//!
+//! Of a long history, both evaluate only the newest versions and one [`ExpiryWindow`] at a time.
+//! The omitted versions could only make more changes due, except for a rule that removes all
+//! versions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
-use drive::{InlineFrames, KeySpace, VersionSelector};
+use drive::{InlineFrames, KeySpace, VersionSelector, Window};
 use lifecycle::{Action, ActionKind, Clock, Rules, Version};
-use types::{BucketId, ObjectKey, RecordHeader, RecordKind};
+use types::{BucketId, ObjectKey, RecordHeader, RecordKind, VersionId};
 
 use crate::commit::recovery::{UNDECIDABLE, recover_key};
 use crate::error::Error;
 use crate::multipart::SetUploads;
 use crate::object::get::live_versions;
+use crate::protocol::messages::ExpiryWindow;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{ChangeOrigin, EventContext, TargetId};
 use crate::protocol::write::{DeleteParams, Versioning};
 use crate::record::location::{KeyLocation, UploadLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
 use crate::record::receipt::Receipt;
+use crate::set::key_locks::KeyGuard;
+use crate::set::leaseholder::Lease;
 use crate::set::lifecycle_source::LifecycleChange;
 use crate::set::{DriveResponses, ErasureSet};
 
@@ -33,7 +41,69 @@ pub(crate) struct Evaluation<'a> {
     pub(crate) clock: Clock,
 }
 
+/// The live versions that an evaluation is based on.
+pub(crate) struct EvaluatedVersions {
+    /// The versions, newest first.
+    pub(crate) headers: Vec<RecordHeader>,
+    /// The indices of those that may be changed, or `None` if `headers` is the whole history.
+    changeable: Option<Range<usize>>,
+}
+
+impl EvaluatedVersions {
+    /// Wraps a whole history.
+    pub(crate) fn whole(headers: Vec<RecordHeader>) -> Self {
+        Self {
+            headers,
+            changeable: None,
+        }
+    }
+
+    /// Combines the newest versions with those of `window`.
+    ///
+    /// Returns `None` if the whole history is needed: foreign versions are not in index order, and
+    /// a single version in `head` may or may not be the only one.
+    pub(crate) fn of_window(
+        head: &[RecordHeader],
+        window: Window,
+        versions: &[RecordHeader],
+    ) -> Option<Self> {
+        if head.len() < 2
+            || head
+                .iter()
+                .chain(versions)
+                .any(|header| header.foreign.is_some())
+        {
+            return None;
+        }
+        let newer = head
+            .iter()
+            .filter(|header| header.created_seq > window.newest);
+        let older = head
+            .iter()
+            .filter(|header| header.created_seq < window.oldest);
+        let start = newer.clone().count();
+        let has_successor = window.newest != Window::whole().newest;
+        Some(Self {
+            headers: newer.chain(versions).chain(older).copied().collect(),
+            changeable: Some(start + usize::from(has_successor)..start + versions.len()),
+        })
+    }
+}
+
+/// The leaseholder's read of the versions to evaluate.
+struct FencedVersions {
+    lease: Lease,
+    versions: EvaluatedVersions,
+    responses: DriveResponses,
+}
+
 impl<'a> Evaluation<'a> {
+    /// Returns how many of the newest versions an evaluation of older ones needs.
+    pub(crate) fn head_len(&self) -> usize {
+        let kept = self.rules.iter().filter_map(|rule| rule.noncurrent?.keep);
+        (kept.max().unwrap_or(0) as usize).saturating_add(2)
+    }
+
     /// Returns the changes that are due if no version has tags, and the indices of the versions
     /// whose tags could add more.
     pub(crate) fn without_tags(
@@ -85,17 +155,19 @@ fn without_exposure<'a>(mut actions: Vec<Action<'a>>, headers: &[RecordHeader]) 
 }
 
 impl ErasureSet {
-    /// Returns the changes that are due for a key with the live versions `headers`, newest first.
+    /// Returns the changes that are due for a key. Returns `None` if a rule may remove all
+    /// versions, which only the whole history can show.
     ///
     /// Reads only the metadata that decides the result, from `responses` if they have it.
     pub(crate) async fn due_actions<'a>(
         self: &Arc<Self>,
         loc: &KeyLocation,
         key: &str,
-        headers: &[RecordHeader],
+        versions: &EvaluatedVersions,
         responses: &DriveResponses,
         evaluation: &Evaluation<'a>,
-    ) -> Result<Vec<Action<'a>>, Error> {
+    ) -> Result<Option<Vec<Action<'a>>>, Error> {
+        let headers = &versions.headers;
         let (mut actions, needed) = evaluation.without_tags(key, headers);
         let load = |index: usize| self.load_metadata(loc, headers.get(index), responses);
         if has_late_successor(headers)
@@ -105,7 +177,9 @@ impl ErasureSet {
         {
             let kind = ActionKind::RemoveDeleteMarker;
             let rule = evaluation.rules.iter().next();
-            return Ok(Vec::from_iter(rule.map(|rule| Action::new(kind, 0, rule))));
+            return Ok(Some(Vec::from_iter(
+                rule.map(|rule| Action::new(kind, 0, rule)),
+            )));
         }
         if !needed.is_empty() {
             let mut tags = BTreeMap::new();
@@ -114,6 +188,12 @@ impl ErasureSet {
             }
             let tags_of = |index| tags.get(&index).map_or(&[][..], Vec::as_slice);
             actions = evaluation.due_actions(key, headers, tags_of);
+        }
+        if let Some(changeable) = &versions.changeable {
+            if actions.iter().any(|action| action.ends_history) {
+                return Ok(None);
+            }
+            actions.retain(|action| changeable.contains(&action.index));
         }
         if let Some(source) = self.replicating_source(loc) {
             let bucket = loc.record_key.bucket();
@@ -132,7 +212,7 @@ impl ErasureSet {
             actions = allowed;
         }
         if self.lock_config(loc).is_none() {
-            return Ok(without_exposure(actions, headers));
+            return Ok(Some(without_exposure(actions, headers)));
         }
         // Deletion enforces the lock. Checking it here keeps protected versions out of dry runs,
         // and avoids nominating them in every scan.
@@ -151,7 +231,7 @@ impl ErasureSet {
                 allowed.push(action);
             }
         }
-        Ok(without_exposure(allowed, headers))
+        Ok(Some(without_exposure(allowed, headers)))
     }
 
     /// Returns whether this process is the key's leaseholder, and cannot rule out queue entries or
@@ -202,39 +282,110 @@ impl ErasureSet {
         self: &Arc<Self>,
         loc: &KeyLocation,
         key: &ObjectKey,
+        window: Option<&ExpiryWindow>,
     ) -> Result<bool, Error> {
         if loc.record_key.space() == KeySpace::Objects {
-            return Box::pin(self.expire_versions(loc, key.as_str())).await;
+            return Box::pin(self.expire_versions(loc, key.as_str(), window)).await;
         }
         let upload_loc = UploadLocation::from_record_key(self.deployment, &loc.record_key);
         Box::pin(self.expire_upload(&upload_loc.ok_or(Error::Damaged)?)).await?;
         Ok(false)
     }
 
+    /// Reads the selected live versions, none of which may be presumed.
+    async fn read_fenced(
+        self: &Arc<Self>,
+        guard: &KeyGuard,
+        loc: &KeyLocation,
+        selector: VersionSelector,
+    ) -> Result<FencedVersions, Error> {
+        let recovered = recover_key(self, guard, &loc.record_key, loc.slot, selector);
+        let recovered = Box::pin(recovered).await?;
+        if !recovered.history.presumed.is_empty() {
+            return Err(UNDECIDABLE);
+        }
+        Ok(FencedVersions {
+            lease: recovered.lease,
+            versions: EvaluatedVersions::whole(live_versions(recovered.history.versions)),
+            responses: recovered.responses,
+        })
+    }
+
+    /// Reads the versions of a window and its head. Returns `None` if the whole history is needed.
+    async fn read_expiry_window(
+        self: &Arc<Self>,
+        guard: &KeyGuard,
+        loc: &KeyLocation,
+        window: &ExpiryWindow,
+    ) -> Result<Option<FencedVersions>, Error> {
+        let head = Window::of_range(&(window.head.oldest..=Window::whole().newest));
+        let range = Window::of_range(&window.versions.range());
+        let mut head = self
+            .read_fenced(guard, loc, VersionSelector::Headers(head))
+            .await?;
+        let mut read = self
+            .read_fenced(guard, loc, VersionSelector::Window(range))
+            .await?;
+        let mut is_same_lease = head.lease == read.lease;
+        let is_null = |header: &RecordHeader| header.version == VersionId::Null;
+        let (head, versions) = (&mut head.versions.headers, &mut read.versions.headers);
+        if head.iter().chain(&*versions).any(is_null) {
+            // It may be superseded outside these ranges.
+            let null = self.read_fenced(guard, loc, VersionSelector::Null).await?;
+            is_same_lease &= null.lease == read.lease;
+            let is_live =
+                |header: &RecordHeader| !is_null(header) || null.versions.headers.contains(header);
+            head.retain(is_live);
+            versions.retain(is_live);
+        }
+        let versions = EvaluatedVersions::of_window(head, range, versions);
+        let versions = versions.filter(|_| is_same_lease);
+        Ok(versions.map(|versions| FencedVersions { versions, ..read }))
+    }
+
     async fn expire_versions(
         self: &Arc<Self>,
         loc: &KeyLocation,
         key: &str,
+        mut window: Option<&ExpiryWindow>,
     ) -> Result<bool, Error> {
         let guard = self.leaseholder.lock(&loc.record_key).await?;
-        let all = VersionSelector::All;
-        let recovered = recover_key(self, &guard, &loc.record_key, loc.slot, all).await?;
-        if !recovered.history.presumed.is_empty() {
-            return Err(UNDECIDABLE);
+        // The second iteration reads the whole history, which is always conclusive.
+        loop {
+            let read = match window.take() {
+                Some(window) => self.read_expiry_window(&guard, loc, window).await?,
+                None => Some(self.read_fenced(&guard, loc, VersionSelector::All).await?),
+            };
+            let Some(read) = read else { continue };
+            let Some((rules, clock)) = self.rules_and_clock(loc.record_key.bucket()) else {
+                return Ok(false);
+            };
+            let evaluation = Evaluation {
+                rules: &rules,
+                versioning: self.effective_versioning(loc, read.lease, Versioning::Off)?,
+                clock,
+            };
+            let due = self.due_actions(loc, key, &read.versions, &read.responses, &evaluation);
+            if let Some(actions) = due.await? {
+                let apply = self.apply_actions(&guard, loc, key, &read, &evaluation, actions);
+                return apply.await;
+            }
         }
-        let Some((rules, clock)) = self.rules_and_clock(loc.record_key.bucket()) else {
-            return Ok(false);
-        };
-        let lease = recovered.lease;
-        let headers = live_versions(recovered.history.versions);
-        let evaluation = Evaluation {
-            rules: &rules,
-            versioning: self.effective_versioning(loc, lease, Versioning::Off)?,
-            clock,
-        };
-        let actions = self.due_actions(loc, key, &headers, &recovered.responses, &evaluation);
+    }
+
+    /// Makes the changes in order. Returns whether it stopped before the last one.
+    async fn apply_actions(
+        self: &Arc<Self>,
+        guard: &KeyGuard,
+        loc: &KeyLocation,
+        key: &str,
+        read: &FencedVersions,
+        evaluation: &Evaluation<'_>,
+        actions: Vec<Action<'_>>,
+    ) -> Result<bool, Error> {
+        let (lease, headers, clock) = (read.lease, &read.versions.headers, evaluation.clock);
         let mut has_locked_version = false;
-        for (done, action) in actions.await?.into_iter().enumerate() {
+        for (done, action) in actions.into_iter().enumerate() {
             if action.ends_history && has_locked_version {
                 break;
             }

@@ -11,7 +11,7 @@ use crate::protocol::foreign::{ForeignMetadata, ForeignRemoval, ForeignVersion};
 use crate::protocol::heal::{
     DamageKind, DamagedVersion, DriveCoverage, HealDepth, HealRequest, KeyHealReport, Resolution,
 };
-use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
+use crate::protocol::messages::{ExpiryWindow, ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::protocol::preconditions::{EtagPattern, Preconditions};
 use crate::protocol::queue::{
     ChangeOrigin, EventContext, ListedQueueEntry, QueueAction, QueueReport, QueueSelection,
@@ -68,13 +68,14 @@ convert_oneof!(KeyOp => pb::KeyOperation, pb::key_operation::Kind {
         FindCompletedUpload(pb::FindCompletedUpload { etag, now }),
     AbortUpload(now) => AbortUpload(pb::AbortUpload { now }),
     ReadVersion(selector) => ReadVersion(selector),
-    ReadHistory => ReadHistory(Empty {}),
+    ReadHistory(window) => ReadHistory(window),
     Heal(request) => Heal(request),
     HealDryRun(depth) => HealDryRun(depth),
     FindDamage(depth) => FindDamage(depth),
     ResolveDamage(resolution) => ResolveDamage(resolution),
-    Expire => Expire(Empty {}),
+    Expire(window) => Expire(pb::Expire { window }),
 });
+convert_struct!(ExpiryWindow => pb::ExpiryWindow { head, versions });
 convert_oneof!(Preconditions => pb::Preconditions, pb::preconditions::Kind {
     Unconditional => Unconditional(Empty {}),
     IfMatch(pattern) => IfMatch(pattern),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drive::{RecordKey, VersionSelector};
+use drive::{RecordKey, VersionSelector, Window};
 use quorum::DriveMask;
 use types::{
     BucketId, DataLocation, Etag, RecordHeader, SequenceNumber, StorageClass, Timestamp, VersionId,
@@ -50,6 +50,16 @@ pub(crate) enum ForwardedRequest {
     ManageQueue(QueueAction, QueueSelection, SlotMask),
 }
 
+/// The part of a long history to which one request applies lifecycle rules.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ExpiryWindow {
+    /// The newest versions, on whose number the rules depend.
+    pub(crate) head: Window,
+    /// The versions to change. Unless the range starts the history, its first version serves only
+    /// as the successor of the second.
+    pub(crate) versions: Window,
+}
+
 /// An operation that only the key's leaseholder may perform.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum KeyOp {
@@ -71,8 +81,8 @@ pub(crate) enum KeyOp {
     AbortUpload(Timestamp),
     /// Resolve the selected version with a fenced read (commit rule 5, negative responses).
     ReadVersion(VersionSelector),
-    /// Resolve all versions with a fenced read.
-    ReadHistory,
+    /// Resolve the versions in the window's range with a fenced read.
+    ReadHistory(Window),
     /// Heal the key.
     Heal(HealRequest),
     /// Report what heal would find.
@@ -82,7 +92,7 @@ pub(crate) enum KeyOp {
     /// Revert or delete a damaged version.
     ResolveDamage(Box<Resolution>),
     /// Apply the bucket's lifecycle rules to this object or upload.
-    Expire,
+    Expire(Option<Box<ExpiryWindow>>),
 }
 
 /// A version that has no sequence number yet. Its shards are staged on drives or carried inline.
@@ -139,7 +149,7 @@ impl KeyOp {
         matches!(
             self,
             Self::ReadVersion(_)
-                | Self::ReadHistory
+                | Self::ReadHistory(_)
                 | Self::Heal(_)
                 | Self::HealDryRun(_)
                 | Self::FindDamage(_)
@@ -158,12 +168,14 @@ impl KeyOp {
             Self::Put(_) | Self::CreateUpload(_) | Self::PutPart(_) | Self::CompleteUpload(_) => {
                 true
             }
-            Self::Delete(_) | Self::ResolveDamage(_) | Self::Expire => true,
+            Self::Delete(_) | Self::ResolveDamage(_) | Self::Expire(_) => true,
             Self::FindDamage(_) => false,
             Self::UpdateMetadata(..) | Self::FindCompletedUpload(..) | Self::AbortUpload(_) => {
                 false
             }
-            Self::ReadVersion(_) | Self::ReadHistory | Self::Heal(_) | Self::HealDryRun(_) => false,
+            Self::ReadVersion(_) | Self::ReadHistory(_) | Self::Heal(_) | Self::HealDryRun(_) => {
+                false
+            }
         }
     }
 }

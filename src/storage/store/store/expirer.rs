@@ -3,19 +3,22 @@
 use std::fmt;
 use std::sync::Arc;
 
+use drive::Window;
 use futures_util::future::BoxFuture;
 use futures_util::stream;
 use futures_util::stream::{StreamExt, TryStreamExt};
 use lifecycle::{ActionKind, Clock, DayLength, Rules};
 use types::{BucketId, ObjectKey, RecordHeader, SequenceNumber, Slot, VersionId};
 
+use crate::commit::recovery::UNDECIDABLE;
 use crate::error::Error;
-use crate::expiry::{Evaluation, has_late_successor};
+use crate::expiry::{EvaluatedVersions, Evaluation, has_late_successor};
 use crate::list::ListRequest;
 use crate::list::versions::list_histories;
 use crate::protocol::UNEXPECTED_MESSAGE;
-use crate::protocol::messages::{ForwardedResponse, KeyOp};
+use crate::protocol::messages::{ExpiryWindow, ForwardedResponse, KeyOp};
 use crate::protocol::write::Versioning;
+use crate::record::location::KeyLocation;
 use crate::set::{DriveResponses, ErasureSet};
 use crate::store::Store;
 use crate::store::multipart::listing::UploadsRequest;
@@ -111,6 +114,84 @@ pub struct DueKey {
     pub upload: Option<SequenceNumber>,
     /// The changes, oldest version first.
     pub actions: Vec<DueAction>,
+    /// The parts of the history to nominate, oldest first, each with its number of changes.
+    requests: Vec<(Option<Box<ExpiryWindow>>, usize)>,
+}
+
+impl DueKey {
+    /// Puts the changes to `versions` before those found so far. Returns `false` if that needs the
+    /// whole history.
+    async fn evaluate(
+        &mut self,
+        set: &Arc<ErasureSet>,
+        loc: &KeyLocation,
+        evaluation: &Evaluation<'_>,
+        versions: &EvaluatedVersions,
+        window: Option<ExpiryWindow>,
+    ) -> Result<bool, Error> {
+        let responses = DriveResponses::new(set.len());
+        let actions = set.due_actions(loc, self.key.as_str(), versions, &responses, evaluation);
+        let Some(actions) = actions.await? else {
+            return Ok(false);
+        };
+        if !actions.is_empty() {
+            self.requests
+                .insert(0, (window.map(Box::new), actions.len()));
+        }
+        let actions = actions.into_iter().filter_map(|action| {
+            Some(DueAction {
+                kind: action.kind,
+                header: *versions.headers.get(action.index)?,
+                rule: action.rule.id.clone(),
+            })
+        });
+        self.actions.splice(0..0, actions);
+        Ok(true)
+    }
+
+    /// Evaluates a long history in windows that overlap by one version. Returns its length, or
+    /// `None` if it must be evaluated as a whole.
+    async fn evaluate_windows(
+        &mut self,
+        set: &Arc<ErasureSet>,
+        loc: &KeyLocation,
+        evaluation: &Evaluation<'_>,
+    ) -> Result<Option<usize>, Error> {
+        let mut newest = Window::whole().newest;
+        let head = set.read_local_versions(loc, newest, evaluation.head_len());
+        let head = head.await?.unwrap_or_default();
+        let Some(head_end) = head.last() else {
+            return Ok(None);
+        };
+        let head_range = Window::of_range(&(head_end.created_seq..=newest));
+        let mut len = 1;
+        while let Some(versions) = set.read_local_versions(loc, newest, PAGE_LEN).await? {
+            let oldest = versions.last().map_or(newest, |last| last.created_seq);
+            let window = ExpiryWindow {
+                head: head_range,
+                versions: Window::of_range(&(oldest..=newest)),
+            };
+            let Some(part) = EvaluatedVersions::of_window(&head, window.versions, &versions) else {
+                break;
+            };
+            if !self
+                .evaluate(set, loc, evaluation, &part, Some(window))
+                .await?
+            {
+                break;
+            }
+            len += versions.len().saturating_sub(1);
+            if versions.len() < PAGE_LEN {
+                return Ok(Some(len));
+            }
+            newest = oldest;
+        }
+        Ok(None)
+    }
+
+    fn unless_empty(self) -> Option<Self> {
+        (!self.actions.is_empty()).then_some(self)
+    }
 }
 
 /// A change that is due.
@@ -206,49 +287,58 @@ impl<'a> Expirer<'a> {
             after: Some((key.clone(), None)),
         });
         let due = stream::iter(histories).map(|(key, headers)| self.evaluate(scan, key, headers));
-        let due: Vec<Option<DueKey>> = due.buffered(CONCURRENCY).try_collect().await?;
+        let due: Vec<_> = due.buffered(CONCURRENCY).try_collect().await?;
         Ok(ExpiryPage {
-            scanned: scanned as u64,
-            due: due.into_iter().flatten().collect(),
+            scanned: due.iter().map(|(len, _)| *len as u64).sum(),
+            due: due.into_iter().filter_map(|(_, due)| due).collect(),
             next,
         })
     }
 
+    /// Returns the number of a key's versions and its due changes. `headers` may be incomplete if
+    /// it exceeds a page.
     async fn evaluate(
         self,
         scan: &ExpiryScan,
         key: String,
-        headers: Vec<RecordHeader>,
-    ) -> Result<Option<DueKey>, Error> {
+        mut headers: Vec<RecordHeader>,
+    ) -> Result<(usize, Option<DueKey>), Error> {
         let mut evaluation = Evaluation {
             rules: &scan.rules,
             versioning: scan.versioning,
             clock: scan.clock,
         };
+        let is_long = headers.len() > PAGE_LEN;
         let (actions, needed_tags) = evaluation.without_tags(&key, &headers);
-        if actions.is_empty() && needed_tags.is_empty() && !has_late_successor(&headers) {
-            return Ok(None);
+        if !is_long && actions.is_empty() && needed_tags.is_empty() && !has_late_successor(&headers)
+        {
+            return Ok((headers.len(), None));
         }
         let key = ObjectKey::parse(&key)?;
         let (loc, set) = self.store.locate_object(scan.bucket, &key).await?;
         if set.is_excluded_from_versioning(&loc) {
             evaluation.versioning = Versioning::Suspended;
         }
-        let responses = DriveResponses::new(set.len());
-        let actions = set.due_actions(&loc, key.as_str(), &headers, &responses, &evaluation);
-        let actions = actions.await?.into_iter().filter_map(|action| {
-            Some(DueAction {
-                kind: action.kind,
-                header: *headers.get(action.index)?,
-                rule: action.rule.id.clone(),
-            })
-        });
-        let actions: Vec<DueAction> = actions.collect();
-        Ok((!actions.is_empty()).then_some(DueKey {
+        let mut due = DueKey {
             key,
             upload: None,
-            actions,
-        }))
+            actions: Vec::new(),
+            requests: Vec::new(),
+        };
+        // An incomplete history has no foreign version.
+        if is_long && headers.iter().all(|header| header.foreign.is_none()) {
+            match Box::pin(due.evaluate_windows(set, &loc, &evaluation)).await {
+                Ok(Some(len)) => return Ok((len, due.unless_empty())),
+                Ok(None) | Err(UNDECIDABLE) => headers = set.listed_versions(&loc).await?,
+                Err(error) => return Err(error),
+            }
+            due.actions.clear();
+            due.requests.clear();
+        }
+        let versions = EvaluatedVersions::whole(headers);
+        due.evaluate(set, &loc, &evaluation, &versions, None)
+            .await?;
+        Ok((versions.headers.len(), due.unless_empty()))
     }
 
     async fn scan_uploads(self, scan: &ExpiryScan, prefix: &str) -> Result<ExpiryPage, Error> {
@@ -285,6 +375,7 @@ impl<'a> Expirer<'a> {
                 key,
                 upload: Some(upload_loc.id),
                 actions: vec![DueAction { kind, header, rule }],
+                requests: vec![(None, 1)],
             })
         });
         let due = due.collect();
@@ -309,12 +400,15 @@ impl<'a> Expirer<'a> {
                 (upload_loc.upload, set)
             }
         };
-        // Each request makes at least one change, unless none is due any more.
-        for _ in 0..due.actions.len() {
-            match self.store.dispatch(set, &loc, KeyOp::Expire).await? {
-                ForwardedResponse::Expired(true) => {}
-                ForwardedResponse::Expired(false) => break,
-                _ => return Err(UNEXPECTED_MESSAGE),
+        for (window, changes) in due.requests {
+            // Each request makes at least one change, unless none is due any more.
+            for _ in 0..changes {
+                let op = KeyOp::Expire(window.clone());
+                match self.store.dispatch(set, &loc, op).await? {
+                    ForwardedResponse::Expired(true) => {}
+                    ForwardedResponse::Expired(false) => break,
+                    _ => return Err(UNEXPECTED_MESSAGE),
+                }
             }
         }
         Ok(())

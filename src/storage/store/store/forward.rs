@@ -153,12 +153,16 @@ impl ErasureSet {
                 SetUploads::new(self).abort(&upload()?, *now).await?;
                 ForwardedResponse::Done
             }
-            KeyOp::Expire => ForwardedResponse::Expired(self.expire(&loc, &key).await?),
+            KeyOp::Expire(window) => {
+                ForwardedResponse::Expired(self.expire(&loc, &key, window.as_deref()).await?)
+            }
             KeyOp::ReadVersion(selector) => {
                 let decided = self.read_version_fenced(&loc, *selector).await?;
                 ForwardedResponse::Current(decided.map(|(header, _)| header))
             }
-            KeyOp::ReadHistory => ForwardedResponse::History(self.read_history_fenced(&loc).await?),
+            KeyOp::ReadHistory(window) => {
+                ForwardedResponse::History(self.read_history_fenced(&loc, &window.range()).await?)
+            }
             KeyOp::HealDryRun(depth) => ForwardedResponse::HealReport(
                 heal(self, record_key, loc.slot, *depth, HealMode::DryRun).await?,
             ),

@@ -211,7 +211,15 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
         (arb_seq(), arb_seq()).prop_map(|(created_seq, seq)| KeyOp::ReadVersion(
             VersionSelector::Exact(created_seq, seq)
         )),
-        Just(KeyOp::ReadHistory),
+        (arb_seq(), arb_seq()).prop_map(|(oldest, newest)| KeyOp::ReadHistory(
+            drive::Window::of_range(&(oldest..=newest))
+        )),
+        Just(KeyOp::Expire(None)),
+        (arb_seq(), arb_seq()).prop_map(|(oldest, newest)| {
+            let versions = drive::Window::of_range(&(oldest..=newest));
+            let head = drive::Window::whole();
+            KeyOp::Expire(Some(Box::new(ExpiryWindow { head, versions })))
+        }),
         Just(KeyOp::Heal(HealRequest {
             depth: HealDepth::Shards,
             membership: Epoch::new(3, 4),
