@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use drive::VersionSelector;
+use drive::{VersionSelector, Window};
 use types::VersionId;
 
 use crate::commit::recovery::{WaitFor, recover_key_presuming};
@@ -69,7 +69,7 @@ impl ErasureSet {
         removed: VersionId,
     ) -> Result<CurrentVersion, Error> {
         let key = &loc.record_key;
-        let all = VersionSelector::All;
+        let all = VersionSelector::Headers(Window::whole());
         let read = recover_key_presuming(self, guard, key, loc.slot, all, WaitFor::Quorum).await?;
         let mut history = read.history;
         history

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drive::{QueueEntry, QueueEntryId, QueueWrite, VersionSelector};
+use drive::{QueueEntry, QueueEntryId, QueueWrite, VersionSelector, Window};
 use futures_util::{StreamExt, stream};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use tokio::sync::MutexGuard;
@@ -336,7 +336,7 @@ async fn decide_record(set: &Arc<ErasureSet>, id: QueueEntryId) -> bool {
         return false;
     };
     let slot = id.change.slot;
-    let all = VersionSelector::All;
+    let all = VersionSelector::Headers(Window::whole());
     let wait_for = WaitFor::OnlineWithTimeout;
     let recovered = Box::pin(recover_key_presuming(
         set,

@@ -94,13 +94,23 @@ impl Deployment {
                 .collect(),
             ..Fixture::new(1, 1).set_config(0)
         });
-        let store = Store::new(deployment(), configs.collect(), StoreServices::fixture());
+        let services = StoreServices {
+            history_window_len: store::HISTORY_WINDOW_LEN,
+            ..StoreServices::fixture()
+        };
+        let store = Store::new(deployment(), configs.collect(), services);
         grant(&store, self.epoch);
         store
     }
 
-    /// Writes one empty version for each name directly to the drives, which is much faster.
-    async fn load(&self, store: Store, names: &[String], mut prev: SequenceNumber) {
+    /// Writes one empty version for each name directly to the drives, which is much faster. Returns
+    /// the last ID.
+    async fn load(
+        &self,
+        store: Store,
+        names: &[String],
+        mut prev: SequenceNumber,
+    ) -> SequenceNumber {
         put(&store, "~template", b"").await;
         let template = find(&store, "~template").await.unwrap();
         let epoch = Epoch::new(0, self.epoch);
@@ -137,6 +147,7 @@ impl Deployment {
             }
             try_join_all(commits).await.unwrap();
         }
+        prev
     }
 
     fn blocks_visited(&self) -> u64 {
@@ -155,7 +166,9 @@ impl Deployment {
             drive.probe_write().await.unwrap();
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
-        self.blocks_visited() - before
+        // A compaction resets the counts. The result is then huge, and the others are still
+        // printed.
+        self.blocks_visited().wrapping_sub(before)
     }
 }
 
@@ -206,9 +219,10 @@ async fn measure_history(versions: usize) -> BTreeMap<String, u64> {
     put(&store, "k", &body).await;
     let old = try_put(&store, "k", &params, &body).await.unwrap();
     let unknown = SequenceNumber::new(old.seq.epoch, old.seq.sequence + 1);
-    cluster
+    let last = cluster
         .load(store, &vec!["k".to_owned(); versions - 2], old.seq)
         .await;
+    let middle = SequenceNumber::new(last.epoch, last.sequence - versions as u64 / 4);
     drop(cluster.restart().await);
     let mut costs = BTreeMap::new();
     {
@@ -227,6 +241,21 @@ async fn measure_history(versions: usize) -> BTreeMap<String, u64> {
         let history = async { store.list_versions(&page).await.unwrap().truncated };
         costs.insert(
             "list versions".into(),
+            cluster.measure(without_hedging(history)).await,
+        );
+        let mut later_page = page.clone();
+        later_page.keys.after = Some("k".to_owned());
+        later_page.after_version = Some(VersionId::Versioned(middle));
+        let history = async {
+            !store
+                .list_versions(&later_page)
+                .await
+                .unwrap()
+                .entries
+                .is_empty()
+        };
+        costs.insert(
+            "list versions after marker".into(),
             cluster.measure(without_hedging(history)).await,
         );
         let get = async { find(&store, "k").await.is_ok() };
@@ -277,6 +306,11 @@ async fn cost_of_common_requests_follows_the_runs_not_the_versions() {
         "tag native",
         "delete native",
         "list objects",
+        "list versions",
+        "list versions after marker",
+        "get unknown",
+        "tag unknown",
+        "delete unknown",
     ] {
         assert!(
             long[request] <= 2 * long["runs"] * short[request],

@@ -24,6 +24,7 @@ mod lease_moves;
 mod linear;
 mod lists;
 mod locality;
+mod long_history;
 mod lost;
 mod missing_files;
 mod network;
