@@ -45,7 +45,7 @@ use types::{BucketId, DataLocation, ObjectKey, RecordHeader, RecordKind, Sequenc
 
 use crate::commit::recovery::{lacks_shards, recover_key};
 use crate::commit::replicate_record;
-use crate::commit::rewrite::{fetch_record, first_extent, rebuild_payload, recommit};
+use crate::commit::rewrite::{first_extent, rebuild_payload, recommit};
 use crate::counters::HealEvent;
 use crate::error::{Cause, Error};
 use crate::heal::lost::{DamageList, RepairRound};
@@ -644,14 +644,13 @@ impl HealTarget<'_> {
                     // A drive does not let a new record reference a file whose record is gone, so
                     // stale drives get new files.
                     let set = self.set;
-                    let budget = Some(&self.set.repair_budget);
                     let payload = rebuild_payload(
                         set,
                         &self.key_ref,
                         header,
                         sources.without(stale),
                         repair.stale,
-                        budget,
+                        Some(responses),
                     )
                     .await?;
                     repair.repaired = replicate_record(set, lease, payload).await;
@@ -783,13 +782,8 @@ impl HealTarget<'_> {
         if header.kind != RecordKind::Object || header.location == DataLocation::None {
             return Ok(Vec::new());
         }
-        let record = fetch_record(
-            self.set,
-            &self.key_ref.record_key,
-            self.key_ref.slot,
-            header,
-        )
-        .await?;
+        let record = responses.record_or_fetch(self.set, &self.key_ref, header);
+        let record = record.await?;
         let extent = first_extent(&record)?;
         if extent.data_location == DataLocation::File {
             let shards = self.check_file_shards(&extent, responses).await;

@@ -206,6 +206,18 @@ impl DriveResponses {
         let found = records.get(records.partition_point(newer));
         found.filter(|response| response.header == *header)
     }
+
+    /// Returns the full record with this header, if any drive has sent it.
+    pub(crate) fn record(&self, header: &RecordHeader) -> Option<Arc<drive::Record>> {
+        let record = |drive_index| self.replica(drive_index, header)?.record.clone();
+        (0..self.records.len()).find_map(record)
+    }
+
+    /// Returns the unverified frames of an inline record, by drive index.
+    pub(crate) fn frames(&self, header: &RecordHeader) -> Vec<Option<bytes::Bytes>> {
+        let frame = |drive_index| self.replica(drive_index, header)?.inline.clone();
+        (0..self.records.len()).map(frame).collect()
+    }
 }
 
 impl ErasureSet {

@@ -18,7 +18,7 @@ use crate::protocol::heal::HealDepth;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;
-use crate::set::{BufferBudget, ErasureSet};
+use crate::set::{BufferBudget, DriveResponses, ErasureSet};
 use crate::shards::inline::{self, KeyRef};
 use crate::shards::missing_shards_error;
 
@@ -123,6 +123,21 @@ pub(crate) async fn fetch_record(
     Err(missing_shards_error(unknown))
 }
 
+impl DriveResponses {
+    /// Like [`fetch_record`], but reads nothing if these responses contain the record.
+    pub(crate) async fn record_or_fetch(
+        &self,
+        set: &Arc<ErasureSet>,
+        key_ref: &KeyRef,
+        header: &RecordHeader,
+    ) -> Result<Arc<Record>, Error> {
+        match self.record(header) {
+            Some(record) => Ok(record),
+            None => fetch_record(set, &key_ref.record_key, key_ref.slot, header).await,
+        }
+    }
+}
+
 /// Returns the payload of a record without shards, to be committed on the `ready` drives.
 pub(crate) fn shardless_payload(
     set: &ErasureSet,
@@ -145,13 +160,15 @@ pub(crate) fn shardless_payload(
 
 /// Reconstructs the shards of the `stale` drives from `sources`, and returns the payload that
 /// commits the same record on them.
+///
+/// Heal passes the responses that it `has_read`, so that only what they lack is read again.
 pub(crate) async fn rebuild_payload(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
     header: &RecordHeader,
     sources: DriveMask,
     stale: DriveMask,
-    budget: Option<&BufferBudget>,
+    has_read: Option<&DriveResponses>,
 ) -> Result<CommitPayload, Error> {
     if header.kind == RecordKind::Tombstone {
         // A tombstone consists only of its header, so it can be rebuilt even if every copy is
@@ -165,17 +182,23 @@ pub(crate) async fn rebuild_payload(
             stale,
         ));
     }
-    let record = fetch_record(set, &key_ref.record_key, key_ref.slot, header).await?;
+    let record = match has_read {
+        Some(responses) => responses.record_or_fetch(set, key_ref, header).await?,
+        None => fetch_record(set, &key_ref.record_key, key_ref.slot, header).await?,
+    };
     let mut inline = vec![None; set.len()];
     let mut ready = stale;
     match header.location {
         DataLocation::Inline => {
-            inline = rebuild_inline_frames(set, key_ref, &first_extent(&record)?, header).await?
+            let extent = first_extent(&record)?;
+            let frames = has_read.map_or_else(Vec::new, |responses| responses.frames(header));
+            inline = rebuild_inline_frames(set, key_ref, &extent, header, &frames).await?;
         }
         DataLocation::File => {
             let present = stale.intersection(sources);
             let targets = stale.without(sources);
             let extent = first_extent(&record)?;
+            let budget = has_read.map(|_| &set.repair_budget);
             ready = present
                 .union(rebuild_shard_files(set, key_ref, &extent, sources, targets, budget).await?);
         }
@@ -195,17 +218,17 @@ pub(crate) fn first_extent(record: &Record) -> Result<Extent, Error> {
     metadata.extents.into_iter().next().ok_or(Error::Damaged)
 }
 
-/// Returns the frame of an inline record for every drive.
+/// Returns the frame of an inline record for every drive, given the `frames` that were already read.
 async fn rebuild_inline_frames(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
     extent: &Extent,
     header: &RecordHeader,
+    frames: &[Option<Bytes>],
 ) -> Result<Vec<Option<Bytes>>, Error> {
     let k = extent.geometry.data();
     let enough = |shards: &[Option<Bytes>]| shards.iter().flatten().count() >= k;
-    let no_frames = vec![None; set.len()];
-    let gathered = inline::gather(set, key_ref, extent, header, &no_frames, enough).await;
+    let gathered = inline::gather(set, key_ref, extent, header, frames, enough).await;
     let missing = |shard: &usize| gathered.shards.get(*shard).is_some_and(Option::is_none);
     let lost: Vec<usize> = (0..set.len()).filter(missing).collect();
     let shards = gathered.reconstruct(set, extent, &lost)?;

@@ -4,7 +4,7 @@
 use quorum::{DecidedRecord, DriveMask, HealPlan, ShardHealth};
 use types::{DataLocation, Geometry};
 
-use crate::commit::rewrite::{fetch_record, rebuild_shard_files};
+use crate::commit::rewrite::rebuild_shard_files;
 use crate::commit::{CommitPayload, replicate_record};
 use crate::error::Error;
 use crate::heal::{HealMode, HealTarget};
@@ -54,7 +54,8 @@ impl HealTarget<'_> {
     ) -> Result<VersionRepair, Error> {
         let set = self.set;
         let key_ref = &self.key_ref;
-        let record = fetch_record(set, &key_ref.record_key, key_ref.slot, &version.header).await?;
+        let record = responses.record_or_fetch(set, key_ref, &version.header);
+        let record = record.await?;
         let metadata = ObjectMetadata::decode(&record.metadata)?;
         let plan = quorum::plan_heal(&responses.votes, version, &[]);
         let mut repair = VersionRepair {

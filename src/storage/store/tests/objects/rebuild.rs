@@ -65,6 +65,20 @@ async fn keys_are_rebuilt_in_the_order_of_their_writes() {
     assert_eq!(first_step, oldest.collect::<Vec<_>>());
 }
 
+/// One read decides and supplies the shards, and one verifies the result.
+#[tokio::test(start_paused = true)]
+async fn small_object_is_read_twice_from_each_drive() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
+    fill(&store).await;
+    replace(&fixture.drives[..1]);
+    let before = fixture.drives[1].read_count();
+    let mut rebuild = store.healer().rebuild(0, None).unwrap();
+    assert_eq!(finish_round(&mut rebuild).await, RebuildStep::Finished);
+    let reads = fixture.drives[1].read_count() - before;
+    assert_eq!(reads / KEYS, 2, "{reads} reads");
+}
+
 #[tokio::test(start_paused = true)]
 async fn one_node_rebuilds_all_slots_in_one_round_while_leases_move() {
     let nodes = Nodes::new(2, 2);
