@@ -1,6 +1,7 @@
 """The status and controls of background jobs."""
 
 import json
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import wait_until
@@ -42,17 +43,19 @@ class Job:
     def pause_midway(self, nodes):
         """Lets the paused job take a few steps, and returns its status after its checkpoint."""
 
-        def count_pauses():
-            return sum(node.log.read_text().count("has work, but is paused") for node in nodes)
+        def count_pauses(target=""):
+            pattern = f"has work, but is paused.*{re.escape(target)}"
+            return sum(len(re.findall(pattern, node.log.read_text())) for node in nodes)
 
         wait_until("the job has work", lambda: self.status()["hasWork"] and count_pauses(), JOB_SECONDS)
         assert self.status()["done"] == 0
         self.control("speed", percent=10)
         self.control("resume")
         wait_until("the job makes progress", lambda: self.status()["done"], JOB_SECONDS)
-        pauses = count_pauses()
+        target = self.status()["target"]
+        pauses = count_pauses(target)
         self.control("pause")
-        wait_until("the job pauses", lambda: count_pauses() > pauses, JOB_SECONDS)
+        wait_until("the job pauses", lambda: count_pauses(target) > pauses, JOB_SECONDS)
         return self.status()
 
     def resume_from(self, done):

@@ -184,7 +184,8 @@ impl JobRunner {
         if self.is_paused(kind) {
             drop((turn, working));
             save_checkpoint(job, progress).await;
-            tracing::warn!(job = %kind, "background job has work, but is paused; see `admin jobs`");
+            let target = &progress.target;
+            tracing::warn!(job = %kind, target, "background job has work, but is paused; see `admin jobs`");
             while self.is_paused(kind) {
                 sleep(CONTROL_POLL_INTERVAL).await;
             }

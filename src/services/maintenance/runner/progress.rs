@@ -47,7 +47,7 @@ pub enum Extent {
 /// Receives the progress of one job.
 #[derive(Default)]
 pub struct Progress {
-    target: String,
+    pub(super) target: String,
     /// Shared by all jobs of the kind.
     counters: Arc<Mutex<JobCounters>>,
     state: Mutex<ProgressState>,

@@ -267,9 +267,14 @@ impl KeyPass {
     fn start_batch(&self) -> BatchReader {
         let set = &self.set;
         let voters = set.voting_drives();
-        let mut sources = set.local_drives_first().into_iter();
-        let source = sources.find(|index| voters.contains(*index)).unwrap_or(0);
-        let source_id = set.drives.get(source).map(|drive| drive.identity().drive);
+        let id_of = |index: usize| set.drives.get(index).map(|drive| drive.identity().drive);
+        // A position refers to one drive, even if another node continues the batch.
+        let resumed = self.position.batch.as_ref().map(|batch| batch.source);
+        let sources = set.local_drives_first().into_iter();
+        let sources = sources.filter(|index| voters.contains(*index));
+        let source = sources.min_by_key(|index| id_of(*index) != resumed);
+        let source = source.unwrap_or(0);
+        let source_id = id_of(source);
         BatchReader {
             union: UnionScan::new(set, self.position.start.clone()).with_positions_of(source),
             source: source_id.unwrap_or(DriveId::from_bytes([0; 16])),
