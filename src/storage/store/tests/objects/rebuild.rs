@@ -75,8 +75,10 @@ async fn small_object_is_read_twice_from_each_drive() {
     let before = fixture.drives[1].read_count();
     let mut rebuild = store.healer().rebuild(0, None).unwrap();
     assert_eq!(finish_round(&mut rebuild).await, RebuildStep::Finished);
+    // Raising the fences takes two reads per slot.
+    let fence_reads = 2 * u64::from(Slot::COUNT);
     let reads = fixture.drives[1].read_count() - before;
-    assert_eq!(reads / KEYS, 2, "{reads} reads");
+    assert_eq!(reads - fence_reads, 2 * KEYS);
 }
 
 #[tokio::test(start_paused = true)]
