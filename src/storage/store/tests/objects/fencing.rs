@@ -184,6 +184,33 @@ fn recovery_under_old_sequence_number_is_caught() {
     recovered_record_is_not_replaced_by_intermediate_lease();
 }
 
+/// Counterexample 11: the messages of a commit arrive after its client has timed out.
+#[tokio::test(start_paused = true)]
+async fn timed_out_commit_is_decided_before_the_next_write() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
+    for drive in &fixture.drives {
+        drive.inject_fault(Fault::LateCommits);
+    }
+    put_if_absent(&store, "k", b"1").await.unwrap_err();
+    let deliver = async {
+        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        for drive in &fixture.drives {
+            drive.clear_fault(Fault::LateCommits);
+        }
+    };
+    let (second, ()) = tokio::join!(put_if_absent(&store, "k", b"2"), deliver);
+    assert!(second.is_err(), "counterexample 11");
+    assert_eq!(get(&store, "k").await.unwrap(), b"1");
+}
+
+#[test]
+#[should_panic(expected = "counterexample 11")]
+fn abandoned_commit_is_caught() {
+    quorum::disable_rule(ProtocolRule::NeverAbandonCommit);
+    timed_out_commit_is_decided_before_the_next_write();
+}
+
 /// Counterexample 15: the drives report the key absent, but another leaseholder writes it before
 /// the responses are processed.
 #[tokio::test(start_paused = true)]
