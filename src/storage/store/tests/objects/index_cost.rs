@@ -184,7 +184,7 @@ async fn without_hedging(read: impl Future<Output = bool>) -> bool {
 }
 
 #[tokio::test]
-#[ignore = "a measurement, which background work can disturb on a busy machine"]
+#[ignore = "scripts/soak races"]
 async fn page_on_eight_sets_costs_at_most_twice_as_much_as_on_one() {
     let mut costs = Vec::new();
     for sets in [1, 8] {
@@ -294,7 +294,7 @@ async fn measure_history(versions: usize) -> BTreeMap<String, u64> {
 }
 
 #[tokio::test]
-#[ignore = "a measurement, which background work can disturb on a busy machine"]
+#[ignore = "scripts/soak races"]
 async fn cost_of_common_requests_follows_the_runs_not_the_versions() {
     let short = Box::pin(measure_history(10)).await;
     let long = Box::pin(measure_history(100_000)).await;
