@@ -53,28 +53,27 @@ pub(crate) enum Mutant {
 pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (
         Mutant::Disabled(ProtocolRule::RollbackNeedsProof),
-        27_000_000_106,
+        30_000_000_106,
     ),
     (Mutant::Disabled(ProtocolRule::NewestFirst), 1),
     (
-        Mutant::Disabled(ProtocolRule::NeverAbandonCommit),
-        477_000_002_874,
-    ),
-    (
         Mutant::Disabled(ProtocolRule::CountOnlySuccesses),
-        6_000_000_092,
+        15_000_000_092,
     ),
     (Mutant::Disabled(ProtocolRule::FailureIsNotAbsence), 1),
     (Mutant::Disabled(ProtocolRule::NoPartialListing), 265),
-    (Mutant::Disabled(ProtocolRule::ListByQuorum), 14_000_000_106),
-    (Mutant::Disabled(ProtocolRule::RepairCorruption), 61),
-    (Mutant::AcceptAnyFence, 36_000_000_295),
+    (Mutant::Disabled(ProtocolRule::ListByQuorum), 17_000_000_106),
+    (
+        Mutant::Disabled(ProtocolRule::RepairCorruption),
+        2_000_000_061,
+    ),
+    (Mutant::AcceptAnyFence, 77_000_000_295),
     (Mutant::DropOlder, 3),
     (Mutant::DropTombstones, 3),
     (Mutant::RestartInEpoch, 10_000_000_010),
-    (Mutant::AckEarly, 18_000_000_029),
+    (Mutant::AckEarly, 29_000_000_029),
     (Mutant::NoSync, 3),
-    (Mutant::VoteNotSynced, 9),
+    (Mutant::VoteNotSynced, 10_000_000_009),
     (Mutant::VersioningWithoutSync, 2_000_000_033),
 ];
 
@@ -135,6 +134,11 @@ pub(crate) const RARELY_CAUGHT: &[(Mutant, u64)] = &[
     (
         Mutant::Disabled(ProtocolRule::StaleRecordsAreVoid),
         9_000_003_784,
+    ),
+    // `store: abandoned_commit_is_caught` also catches it, in every CI run.
+    (
+        Mutant::Disabled(ProtocolRule::NeverAbandonCommit),
+        477_000_002_874,
     ),
 ];
 
