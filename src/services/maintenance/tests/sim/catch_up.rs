@@ -68,8 +68,11 @@ impl SimulationPlan {
 pub(crate) async fn run(world: &Arc<World>, absence: Absence) -> Result<(), String> {
     bootstrap(world).await?;
     wait_until_healed(world, 0).await?;
-    write(world, 0..OLD_KEYS).await;
-    sleep(Duration::from_secs(2)).await;
+    // A watermark becomes durable with the drive's next write, so the last key comes alone.
+    for keys in [0..OLD_KEYS - 1, OLD_KEYS - 1..OLD_KEYS] {
+        write(world, keys).await;
+        sleep(Duration::from_secs(2)).await;
+    }
     let first = Rng::new(world.plan.seed, 50).below(NODES);
     let restarts = match absence {
         Absence::RollingRestart => NODES,
