@@ -82,7 +82,7 @@ impl Scrubber {
         })
     }
 
-    /// Counts a scrub each time that all sets in use have finished one, on any node. Never returns.
+    /// Increments the scrub counter after every set in use has been scrubbed again. Never returns.
     pub(crate) async fn count_scrubs(self: Arc<Self>) {
         let mut counted: BTreeMap<usize, u64> = BTreeMap::new();
         loop {

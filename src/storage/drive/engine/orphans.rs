@@ -132,7 +132,7 @@ impl<'a> OrphanCollector<'a> {
         })
     }
 
-    /// Works for one time slice if that is due. Otherwise it performs no I/O.
+    /// Removes orphans for one time slice. Performs no I/O unless a slice is due.
     pub(super) fn poll(&mut self) {
         let started = Instant::now();
         if self.due.is_some_and(|due| due <= started) {

@@ -161,7 +161,8 @@ pub(crate) fn shardless_payload(
 /// Reconstructs the shards of the `stale` drives from `sources`, and returns the payload that
 /// commits the same record on them.
 ///
-/// Heal passes the responses that it `has_read`, so that only what they lack is read again.
+/// If `has_read` is given, its records and frames are reused, and shard files are read ahead within
+/// the set's repair budget.
 pub(crate) async fn rebuild_payload(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,

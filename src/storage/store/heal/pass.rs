@@ -76,7 +76,7 @@ struct BatchPosition {
     end: Vec<u8>,
     /// The drive whose log positions order the batch.
     source: DriveId,
-    /// The keys at lower positions are done. A record only ever moves to a higher position.
+    /// The log position at which to resume. Records never move to a lower position.
     next: u64,
 }
 

@@ -206,7 +206,7 @@ pub enum DeliveryOutcome {
     /// Like `Retry`, but the target objects to this particular entry. If that repeats, the entry
     /// becomes a dead letter.
     Refused(String),
-    /// The entry becomes or stays a dead letter, without further attempts before that.
+    /// Delivery failed, and the entry is kept as a dead letter immediately.
     Deferred {
         /// Why it failed.
         reason: String,
@@ -238,8 +238,10 @@ pub trait QueueConsumer: Send + Sync + 'static {
         0
     }
 
-    /// Returns whether the queue delivers dead letters again without an operator's action: after
-    /// an hour, doubling to a day, and after a change of the leaseholder or consumer.
+    /// Returns whether the queue retries dead letters automatically.
+    ///
+    /// The delay starts at one hour and doubles up to one day. A change of the leaseholder or
+    /// consumer also triggers a retry.
     fn retries_dead_letters(&self) -> bool {
         false
     }
