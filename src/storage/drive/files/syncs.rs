@@ -30,28 +30,28 @@ pub(super) struct SyncTracker {
 struct SyncRateLimiter {
     /// When the last sync ended.
     last: Instant,
-    /// The fixed cost of a sync, estimated from the fastest recent one.
-    cost: Duration,
+    /// The fixed cost of a sync, estimated from the fastest recent one. `None` before the first.
+    cost: Option<Duration>,
 }
 
 impl SyncRateLimiter {
     fn record(&mut self, started: Instant, ended: Instant) {
-        self.cost = (ended - started).clamp(MIN_SYNC_COST, self.cost * 5 / 4);
+        let max = self.cost.map_or(Duration::MAX, |cost| cost * 5 / 4);
+        self.cost = Some((ended - started).clamp(MIN_SYNC_COST, max));
         self.last = ended;
     }
 
     fn is_due(&self, now: Instant) -> bool {
-        now >= self.last + self.cost * EARLY_SYNC_INTERVAL_FACTOR
+        now >= self.last + self.cost.unwrap_or(MIN_SYNC_COST) * EARLY_SYNC_INTERVAL_FACTOR
     }
 }
 
 impl SyncTracker {
     pub(super) fn new() -> Self {
         let last = Instant::now();
-        let cost = MIN_SYNC_COST;
         Self {
             failed: AtomicBool::new(false),
-            limiter: Mutex::new(SyncRateLimiter { last, cost }),
+            limiter: Mutex::new(SyncRateLimiter { last, cost: None }),
             early_lock: Mutex::default(),
         }
     }
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn slow_disk_spends_two_percent_on_early_syncs() {
         let busy_ms = 20 * syncs_per_minute(|_| 20);
-        assert!((1_000..1_500).contains(&busy_ms), "{busy_ms}");
+        assert!((1_000..=1_200).contains(&busy_ms), "{busy_ms}");
     }
 
     #[test]
