@@ -45,7 +45,7 @@ use types::{BucketId, DataLocation, ObjectKey, RecordHeader, RecordKind, Sequenc
 
 use crate::commit::recovery::{lacks_shards, recover_key};
 use crate::commit::replicate_record;
-use crate::commit::rewrite::{first_extent, rebuild_payload, recommit};
+use crate::commit::rewrite::{Rebuilder, first_extent, rebuild_payload, recommit};
 use crate::counters::HealEvent;
 use crate::error::{Cause, Error};
 use crate::heal::lost::{DamageList, RepairRound};
@@ -203,7 +203,7 @@ enum RoundOutcome {
     Done,
     /// Something changed or is uncertain. Contains the guard unless the lock was released.
     Continue(Option<KeyGuard>),
-    /// The history must be surveyed before heal can continue.
+    /// The history is too long for one read. Heal surveys its headers and then repairs each window.
     Survey(LongHistory),
 }
 
@@ -650,7 +650,7 @@ impl HealTarget<'_> {
                         header,
                         sources.without(stale),
                         repair.stale,
-                        Some(responses),
+                        Rebuilder::Heal(responses),
                     )
                     .await?;
                     repair.repaired = replicate_record(set, lease, payload).await;

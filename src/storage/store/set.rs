@@ -66,7 +66,8 @@ use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
 use crate::set::write_set::{Exclusions, group_by_node};
 
-/// The read-ahead memory of a set for repairs, and again for verification.
+/// The read-ahead memory of a set for repairs, and again for verification. It must cover two
+/// windows on each of 16 drives.
 const HEAL_READ_AHEAD_MIB: usize = 32;
 
 /// The configuration of an erasure set.

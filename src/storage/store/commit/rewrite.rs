@@ -72,7 +72,7 @@ pub(crate) async fn recommit(
         let record = fetch_record(set, record_key, slot, header).await?;
         set.reuse_shards(key_ref, &record).await?
     } else {
-        rebuild_payload(set, &key_ref, header, sources, all, None).await?
+        rebuild_payload(set, &key_ref, header, sources, all, Rebuilder::Commit).await?
     };
     commit(payload).await?;
     Ok(())
@@ -158,18 +158,24 @@ pub(crate) fn shardless_payload(
     }
 }
 
+/// The operation that reconstructs shards.
+#[derive(Clone, Copy)]
+pub(crate) enum Rebuilder<'a> {
+    /// A commit, which must not wait for read-ahead memory.
+    Commit,
+    /// Heal, with the responses of its read. Their records and frames are not read again.
+    Heal(&'a DriveResponses),
+}
+
 /// Reconstructs the shards of the `stale` drives from `sources`, and returns the payload that
 /// commits the same record on them.
-///
-/// If `has_read` is given, its records and frames are reused, and shard files are read ahead within
-/// the set's repair budget.
 pub(crate) async fn rebuild_payload(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
     header: &RecordHeader,
     sources: DriveMask,
     stale: DriveMask,
-    has_read: Option<&DriveResponses>,
+    rebuilder: Rebuilder<'_>,
 ) -> Result<CommitPayload, Error> {
     if header.kind == RecordKind::Tombstone {
         // A tombstone consists only of its header, so it can be rebuilt even if every copy is
@@ -183,23 +189,23 @@ pub(crate) async fn rebuild_payload(
             stale,
         ));
     }
-    let record = match has_read {
-        Some(responses) => responses.record_or_fetch(set, key_ref, header).await?,
-        None => fetch_record(set, &key_ref.record_key, key_ref.slot, header).await?,
+    let (responses, budget) = match rebuilder {
+        Rebuilder::Commit => (&DriveResponses::new(set.len()), None),
+        Rebuilder::Heal(responses) => (responses, Some(&set.repair_budget)),
     };
+    let record = responses.record_or_fetch(set, key_ref, header).await?;
     let mut inline = vec![None; set.len()];
     let mut ready = stale;
     match header.location {
         DataLocation::Inline => {
             let extent = first_extent(&record)?;
-            let frames = has_read.map_or_else(Vec::new, |responses| responses.frames(header));
+            let frames = responses.frames(header);
             inline = rebuild_inline_frames(set, key_ref, &extent, header, &frames).await?;
         }
         DataLocation::File => {
             let present = stale.intersection(sources);
             let targets = stale.without(sources);
             let extent = first_extent(&record)?;
-            let budget = has_read.map(|_| &set.repair_budget);
             ready = present
                 .union(rebuild_shard_files(set, key_ref, &extent, sources, targets, budget).await?);
         }
@@ -292,6 +298,8 @@ pub(crate) async fn rebuild_shard_files(
             }
         }
     }
+    // The next repair can read while these files are synced.
+    drop(shards);
     let finish = |stage: Option<Box<dyn drive::ShardStager>>| async move {
         match stage {
             Some(stage) => stage.finish().await.is_ok(),
@@ -345,7 +353,8 @@ impl ErasureSet {
         }
         self.check_committable(update, all)?;
         let stale = all.without(present);
-        let mut payload = rebuild_payload(self, &key_ref, header, present, stale, None).await?;
+        let mut payload =
+            rebuild_payload(self, &key_ref, header, present, stale, Rebuilder::Commit).await?;
         payload.ready = payload.ready.union(present);
         Ok(payload)
     }

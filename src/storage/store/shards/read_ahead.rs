@@ -31,7 +31,9 @@ impl ExtentReader {
     pub(crate) async fn with_read_ahead(mut self, budget: &BufferBudget) -> Self {
         let file_len = self.layout.file_len();
         let drives = self.readers.len();
-        let windows = (file_len.min(WINDOW_LEN as u64) * drives as u64).div_ceil(WINDOW_LEN as u64);
+        // Each drive has one window in use and one in flight, so that it reads without a pause.
+        let bytes = file_len.min(2 * WINDOW_LEN as u64) * drives as u64;
+        let windows = bytes.div_ceil(WINDOW_LEN as u64);
         let permit = Arc::clone(&budget.0).acquire_many_owned(u32::try_from(windows).unwrap_or(1));
         let permit = permit.await.ok().map(Arc::new);
         self.wrap_readers(file_len, permit, |_| Mode::Direct);
@@ -87,9 +89,9 @@ impl ExtentReader {
 enum Mode {
     /// Frame by frame.
     Off,
-    /// One window at a time, bypassing the page cache.
+    /// In large windows that bypass the page cache.
     Direct,
-    /// Requests the next window while the current one is used.
+    /// In small windows, through another node's page cache.
     Remote,
 }
 
@@ -139,7 +141,7 @@ impl ReadAheadReader {
             return window;
         };
         // A second frame shows that the drive is in regular use, and not just covering for another.
-        if self.mode == Mode::Remote && windows.len() == 1 && window.range.end < self.end {
+        if windows.len() == 1 && window.range.end < self.end {
             let offset = window.range.end;
             windows.push(self.start_window(ShardRead { offset, ..frame }));
         }
@@ -244,6 +246,6 @@ mod tests {
             let expected = (number != 5).then(|| Bytes::from(vec![number; len]));
             assert!(frame.await.ok() == expected, "{number}");
         }
-        assert_eq!(*reads.lock(), [4, 4, 1, 1, 1, 1, 2]);
+        assert_eq!(*reads.lock(), [4, 4, 2, 1, 1, 1, 1]);
     }
 }

@@ -116,7 +116,8 @@ impl DeadLetters {
         }
     }
 
-    /// Returns the dead letters whose delay has ended, at most once per [`SWEEP_INTERVAL`].
+    /// Returns the dead letters that are due for a retry. Returns none if the last sweep was less
+    /// than [`SWEEP_INTERVAL`] ago.
     pub(super) fn sweep(&mut self, now: Instant) -> Vec<QueueEntryId> {
         if self.next_sweep > Some(now) {
             return Vec::new();
