@@ -156,8 +156,7 @@ pub enum VersionSelector {
     Latest,
     /// All records of the version that was created at this sequence number.
     CreatedAt(SequenceNumber),
-    /// All records of the version with this ID, whenever they were created. May visit the key's
-    /// whole history.
+    /// All records of the version with this ID, whenever they were created.
     Id(SequenceNumber),
     /// All records of the null version.
     Null,

@@ -134,6 +134,12 @@ impl RecordKey {
             .then(|| Self(with_key_space(encoded, KeySpace::Uploads).into()))
     }
 
+    /// Returns the ID of this upload, or of the upload of this part. Returns `None` for an object.
+    pub fn upload_id(&self) -> Option<SequenceNumber> {
+        let suffix = self.0.get(Self::PREFIX_LEN + self.key().len() + 1..)?;
+        Some(SequenceNumber::from_bytes(*suffix.first_chunk()?))
+    }
+
     /// Returns the key of the object that this upload or part is for, or `None` if this is an
     /// object.
     pub fn object_of_upload(&self) -> Option<Self> {

@@ -122,7 +122,7 @@ impl Checkpointer {
     pub(super) fn create_run(&self, id: RunId, max_entries: u64) -> Result<RunWriter, Error> {
         let path = run_path(&self.runs_dir, id);
         let writer = RunWriter::create(&path, id, &self.shared.run_keys, max_entries)?
-            .with_classes(super::record_class::classes_of);
+            .with_tags(super::search::tags_of);
         if self.shared.is_standalone() {
             writer.with_copy(&copy_path(&path))
         } else {

@@ -226,8 +226,7 @@ impl PruneQueue {
         if by_seq.is_empty() {
             self.slots.remove(&slot.number());
         }
-        taken.sort_unstable();
-        taken.dedup();
+        RecordScope::combine(&mut taken);
         taken
     }
 }
@@ -427,7 +426,7 @@ impl Committer {
                 self.add_waiter(reply_tx, result);
             }
             Job::Discard(discard, reply_tx) => {
-                if space >= LogSpace::Low && !self.prune_before_discard(&discard.record_key) {
+                if space >= LogSpace::Low && !self.prune_before_discard(&discard) {
                     let record_key = Arc::clone(&discard.record_key);
                     self.shared
                         .queue
@@ -452,7 +451,10 @@ impl Committer {
             Job::Prune(scopes) if space < LogSpace::Low => {
                 self.pending.deferred_prunes.extend(scopes);
             }
-            Job::Prune(scopes) => scopes.iter().for_each(|key| self.prune_or_defer(key, 0)),
+            Job::Prune(mut scopes) => {
+                RecordScope::combine(&mut scopes);
+                scopes.iter().for_each(|key| self.prune_or_defer(key, 0));
+            }
             Job::PruneLoaded(loaded, reply_tx) => {
                 for (scope, loads) in loaded {
                     if space < LogSpace::Low {

@@ -22,6 +22,7 @@ use super::orphans::OrphanCollector;
 use super::queue::{Force, Job, MovedRecord, ReplySender};
 use super::replay::SegmentReader;
 use super::salvage::Salvager;
+use super::scope::RecordScope;
 use super::segment::{Contents, FIRST_BATCH_OFFSET, Segment, WritePurpose};
 use super::shared::{EngineState, ReadExtent};
 use super::stats::Counters;
@@ -48,8 +49,8 @@ const SORTED_LOOKUP_BYTES: usize = 2 << 20;
 const REVIEWS_AFTER_CHANGE: u32 = 3;
 /// A drive is quiet if it wrote fewer bytes than this to its log between two reviews.
 const QUIET_LOG_BYTES: u64 = 1 << 20;
-/// Maximum number of keys that one compaction sends to the committer for pruning.
-const MAX_PRUNE_KEYS: usize = 10_000;
+/// Maximum number of versions that one compaction sends to the committer for pruning.
+const MAX_PRUNE_VERSIONS: usize = 10_000;
 /// A compaction can take minutes, so it checks for shutdown and removes obsolete files after this
 /// many entries.
 const ENTRIES_PER_CHECK: u64 = 1 << 14;
@@ -519,9 +520,7 @@ fn merge_runs(
         })
     })?;
     if !finder.found.is_empty() {
-        shared.queue.push(Job::Prune(
-            finder.found.into_iter().map(Into::into).collect(),
-        ));
+        shared.queue.push(Job::Prune(finder.found));
     }
     Ok(())
 }
@@ -556,13 +555,13 @@ pub(super) fn replace_runs(
     })
 }
 
-/// Finds keys that still have superseded records, because the committer's prune queue overflowed or
+/// Finds versions that still have superseded records, because the committer's prune queue overflowed or
 /// was lost in a restart.
 struct SupersededFinder<'s> {
     shared: &'s EngineState,
     record_key: Vec<u8>,
     committed: CommittedVersions,
-    found: Vec<RecordKey>,
+    found: Vec<RecordScope>,
 }
 
 impl<'s> SupersededFinder<'s> {
@@ -589,12 +588,12 @@ impl<'s> SupersededFinder<'s> {
         }
         let header = record.header;
         if self.committed.supersedes(&header) {
-            let known = self
-                .found
-                .last()
-                .is_some_and(|last| last.as_bytes() == record_key);
-            if !known && self.found.len() < MAX_PRUNE_KEYS {
-                self.found.extend(RecordKey::from_bytes(record_key));
+            if self.found.len() < MAX_PRUNE_VERSIONS
+                && let Some(record_key) = RecordKey::from_bytes(record_key)
+            {
+                let scope = RecordScope::of_record(&Arc::new(record_key), &header);
+                self.found
+                    .extend((self.found.last() != Some(&scope)).then_some(scope));
             }
         } else if self.is_committed(record.slot, header.seq) {
             self.committed.insert(&header);

@@ -9,7 +9,7 @@ use super::tests::{
     commit, formatted_dir, mark_committed, open_drive, read_selected, runtime, seq_at, test_key,
     wait_until,
 };
-use crate::api::{Commit, Drive, Error, Scan, ShardRead, VersionSelector};
+use crate::api::{Commit, Discard, Drive, Error, Scan, ShardRead, VersionSelector};
 use crate::record_key::{KeySpace, RecordKey};
 use crate::window::Window;
 
@@ -207,7 +207,7 @@ fn files_in_a_long_history_stay_until_their_last_record_is_removed() {
 }
 
 #[test]
-fn long_history_is_searched_only_if_it_has_such_a_record() {
+fn search_of_a_long_history_skips_blocks_without_such_a_record() {
     let dir = formatted_dir();
     let drive = open_drive(dir.path());
     let foreign_id = seq_at(1 << 40);
@@ -252,9 +252,128 @@ fn long_history_is_searched_only_if_it_has_such_a_record() {
             assert_eq!(count(key, selector), 1, "{key}, {selector:?}");
         }
     }
-    // A false positive of the filter can affect one search.
     let cost = |selector| blocks_visited(&drive, || assert_eq!(count("k", selector), 0));
-    let mut costs = searches.map(cost);
-    costs.sort_unstable();
-    assert!(3 * costs[1] < history_cost, "{costs:?} of {history_cost}");
+    let costs = searches.map(cost);
+    assert!(
+        costs.iter().all(|cost| 3 * cost < history_cost),
+        "{costs:?} of {history_cost}"
+    );
+}
+
+fn foreign(sequence: u64, id: u64) -> Commit {
+    let mut next = version("k", sequence);
+    let header = &mut Arc::make_mut(&mut next.record).header;
+    header.version = VersionId::Versioned(seq_at(1 << 40 | id));
+    header.foreign = Some(Foreign {
+        origin: ForeignOrigin::Replica,
+        is_late: false,
+        nanos: 0,
+    });
+    next
+}
+
+fn find_foreign(drive: &LocalDrive, id: u64) -> Vec<u64> {
+    let selector = VersionSelector::Id(seq_at(1 << 40 | id));
+    let records = runtime().block_on(read_selected(drive, "k", selector));
+    let records = records.unwrap().into_iter();
+    records.map(|record| record.header.seq.sequence).collect()
+}
+
+fn discard(drive: &LocalDrive, commits: impl Iterator<Item = Commit>) {
+    let commits: Vec<_> = commits.collect();
+    let headers = commits.iter().map(|commit| commit.record.header);
+    let discard = Discard {
+        fence: commits[0].fence,
+        record_key: test_key("k"),
+        records: headers
+            .map(|header| (header.created_seq, header.seq))
+            .collect(),
+        keep: [].into(),
+    };
+    runtime()
+        .block_on(async { drive.discard(discard).await })
+        .unwrap();
+}
+
+#[test]
+fn null_and_foreign_versions_are_found_and_changed_without_reading_a_long_history() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
+    let history = (2..=20_000).map(|sequence| foreign(sequence, sequence));
+    write_run(&drive, [commit("k", 1, 0)].into_iter().chain(history));
+    mark_committed(&drive, 20_000);
+    let read = |selector| {
+        runtime()
+            .block_on(read_selected(&drive, "k", selector))
+            .unwrap()
+    };
+    let history = blocks_visited(&drive, || {
+        drop(read(VersionSelector::Headers(Window::whole())))
+    });
+    let mut sequence = 20_000;
+    let mut next = || {
+        sequence += 1;
+        sequence
+    };
+    let costs = [
+        blocks_visited(&drive, || assert_eq!(read(VersionSelector::Null).len(), 1)),
+        blocks_visited(&drive, || assert_eq!(find_foreign(&drive, 9_000), [9_000])),
+        blocks_visited(&drive, || assert_eq!(find_foreign(&drive, 1), [0; 0])),
+        blocks_visited(&drive, || {
+            let update = update(&commit("k", 1, 0), next(), RecordKind::Object);
+            supersede(&drive, update, VersionSelector::Null);
+        }),
+        blocks_visited(&drive, || {
+            let sequence = next();
+            let earlier = foreign(sequence - 10_000, sequence - 10_000);
+            change_version(&drive, &earlier, sequence, RecordKind::Tombstone);
+        }),
+        blocks_visited(&drive, || {
+            let created = next() - 15_000;
+            discard(&drive, [foreign(created, created)].into_iter());
+        }),
+    ];
+    assert!(
+        costs.iter().all(|cost| 3 * cost < history),
+        "{costs:?} of {history}"
+    );
+    for id in (2..5_000).step_by(7) {
+        assert_eq!(find_foreign(&drive, id), [id]);
+    }
+}
+
+#[test]
+fn search_does_not_return_a_record_whose_deletion_is_in_a_skipped_block() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
+    let history = |sequences: std::ops::Range<u64>| sequences.map(|next| foreign(next, next));
+    write_run(&drive, history(1..8_000));
+    for start in (100..1_600).step_by(250) {
+        discard(&drive, history(start..start + 250));
+    }
+    drive.flush();
+    for id in (50..1_700).step_by(25) {
+        let expected = Vec::from_iter((!(100..1_600).contains(&id)).then_some(id));
+        assert_eq!(find_foreign(&drive, id), expected);
+    }
+    runtime().block_on(drive.commit(foreign(200, 200))).unwrap();
+    assert_eq!(find_foreign(&drive, 200), [200], "in the memtable");
+    drive.flush();
+    assert_eq!(find_foreign(&drive, 200), [200], "in a newer run");
+}
+
+#[test]
+fn discard_does_not_uncover_a_superseded_record_elsewhere_in_a_long_history() {
+    let dir = formatted_dir();
+    let drive = open_drive(dir.path());
+    let created_again = foreign(2_000, 1);
+    let history = (1..2_000).map(|sequence| foreign(sequence, sequence));
+    write_run(&drive, history.chain([created_again.clone()]));
+    // A restart loses the pending prune.
+    drive.abandon();
+    let drive = open_drive(dir.path());
+    mark_committed(&drive, 2_000);
+    assert_eq!(find_foreign(&drive, 1), [2_000, 1]);
+    discard(&drive, [created_again].into_iter());
+    assert_eq!(find_foreign(&drive, 1), [0; 0]);
 }

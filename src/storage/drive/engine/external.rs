@@ -72,7 +72,9 @@ impl ExternalMetadata {
         };
         let mut current = link_to(dir, link.id)?;
         if state == MetadataState::Lost {
-            check_may_rebuild(dir)?;
+            if !dir.may_rebuild {
+                return Err(missing_index_error(dir.path()));
+            }
             tracing::error!(metadata_dir = current.path, "the drive's index is lost");
             current.id = random_id()?;
             root.store_metadata_link(&current)?;
@@ -97,6 +99,12 @@ impl ExternalMetadata {
             runs: dir.runs_path(formatted.identity.drive),
             recorded: Mutex::new(None),
         }))
+    }
+
+    /// Returns whether the KV engine is new or damaged, so that the drive is rebuilt in any case.
+    /// Valid until [`verify`] has run.
+    pub(super) fn is_replacement(&self) -> bool {
+        self.kv.rebuild_state() == RebuildState::Rebuilding
     }
 
     /// Returns why the drive must be reopened, if it must. Performs no I/O.
@@ -165,16 +173,13 @@ impl EngineState {
     }
 }
 
-/// Fails unless a drive may discard an index that the metadata directory lacks.
-pub(super) fn check_may_rebuild(dir: &MetadataDir) -> Result<(), Error> {
-    if dir.may_rebuild {
-        return Ok(());
-    }
-    Err(Error::Offline(Arc::from(format!(
+/// Returns the error for a drive whose index should be in `path`.
+pub(super) fn missing_index_error(path: &Path) -> Error {
+    Error::Offline(Arc::from(format!(
         "the drive's index in {} is missing or outdated; mount the current one, or see \
          docs/deploy/metadata-ssd.md to rebuild the drive",
-        dir.path().display()
-    ))))
+        path.display()
+    )))
 }
 
 /// Marks a newly opened drive as rebuilding if its KV engine is new, damaged or outdated, so that

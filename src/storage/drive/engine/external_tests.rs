@@ -244,7 +244,7 @@ fn lost_directory_is_refused_or_forces_a_rebuild_that_keeps_shard_files() {
 }
 
 #[test]
-fn outdated_runs_are_refused_or_force_a_rebuild() {
+fn outdated_runs_are_refused_until_their_subdirectory_is_removed() {
     let fixture = Fixture::populated();
     let old = TempDir::new();
     copy_tree(fixture.ssd.path(), old.path());
@@ -253,7 +253,8 @@ fn outdated_runs_are_refused_or_force_a_rebuild() {
     drive.close();
     drop(drive);
     replace_tree(fixture.ssd.path(), old.path());
-    fixture.assert_refused(Some(fixture.ssd.path()), false, "missing or outdated");
+    fixture.assert_refused(Some(fixture.ssd.path()), true, "missing or outdated");
+    fs::remove_dir_all(fixture.external("")).unwrap();
     assert_eq!(fixture.open_to_rebuild().status(), Status::Rebuilding);
 }
 

@@ -49,11 +49,11 @@ mod queue_entries;
 mod read;
 #[cfg(test)]
 mod reclaim_tests;
-mod record_class;
 mod replay;
 mod reserve;
 mod salvage;
 mod scope;
+mod search;
 mod segment;
 mod shared;
 mod sizing;

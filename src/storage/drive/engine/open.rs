@@ -14,7 +14,7 @@ use super::batch::{Batch, HEADER_LEN};
 use super::checkpoint::{Checkpointer, run_path, runs_directory, sync_directory};
 use super::committer::{CommitterInit, PruneQueue};
 use super::entry::{self, Entry, RebuildState};
-use super::external::{ExternalMetadata, check_may_rebuild};
+use super::external::{ExternalMetadata, missing_index_error};
 use super::health::Health;
 use super::index_value;
 use super::keys;
@@ -26,6 +26,7 @@ use super::pins::FilePins;
 use super::queue_entries::decode_changes;
 use super::replay::{ReplayOutcome, replay};
 use super::reserve::SpaceReserve;
+use super::scope::RecordScope;
 use super::segment::{
     FIRST_BATCH_OFFSET, OpenSegment, Segment, Segments, TARGET_SPARES, WritePurpose,
 };
@@ -35,7 +36,7 @@ use super::watermarks::Watermarks;
 use crate::api::{Error, Identity};
 use crate::encryption::DriveKeys;
 use crate::failpoint::Failpoints;
-use crate::files::{DriveRoot, MetadataDir, MountMode, ShardFiles};
+use crate::files::{DriveRoot, MountMode, ShardFiles};
 use crate::index::{BlockCache, Memtable, Run, RunKeys, RunMeta, copy_path};
 use crate::os_error::from_io;
 use crate::record_key::RecordKey;
@@ -68,7 +69,7 @@ struct RecoveryState {
 struct ReplayedRecord {
     slot: Slot,
     seq: SequenceNumber,
-    record_key: RecordKey,
+    scope: RecordScope,
     /// Whether an earlier replayed entry has the same record key.
     has_earlier: bool,
 }
@@ -124,8 +125,8 @@ pub(super) fn open(
         manifest.generation += 1;
         reserve.retry_if_full(|| manifests.write(&manifest, &failpoints).map_err(io))?;
     }
-    if let Some(dir) = options.metadata_dir.as_ref().filter(|_| external.is_some()) {
-        check_external_runs(dir, &runs, &mut manifest)?;
+    if let Some(external) = &external {
+        check_external_runs(external, &mut manifest)?;
     }
     let mut state = RecoveryState::from_manifest(&manifest, &keys);
     let cache = Arc::new(BlockCache::new(options.limits.cache_bytes));
@@ -284,18 +285,19 @@ fn load_manifest(
     })
 }
 
-/// Fails if runs are missing from the metadata directory, unless the drive may be rebuilt.
-fn check_external_runs(
-    dir: &MetadataDir,
-    runs: &Path,
-    manifest: &mut Manifest,
-) -> Result<(), Error> {
+/// Fails if runs are missing from the metadata directory, unless its subdirectory was replaced.
+///
+/// An outdated copy may have been mounted by mistake, on all nodes at once.
+fn check_external_runs(external: &ExternalMetadata, manifest: &mut Manifest) -> Result<(), Error> {
+    let runs = &external.runs;
     let is_missing = |run: &&RunMeta| matches!(run_path(runs, run.id).try_exists(), Ok(false));
     let missing = manifest.runs.iter().filter(is_missing).count();
     if missing == 0 {
         return Ok(());
     }
-    check_may_rebuild(dir)?;
+    if !external.is_replacement() {
+        return Err(missing_index_error(runs));
+    }
     if missing == manifest.runs.len() {
         // No index entry refers to these segments now, so nothing else would make them garbage.
         manifest
@@ -548,7 +550,8 @@ impl RecoveryState {
         let record = encrypted.decrypt_unverified(&self.log_keys.records);
         let location = encrypted.location(segment, offset);
         let seq = record.seq();
-        let (_, slot) = index_value::decode_header(record.header(), record.created_seq(), seq)?;
+        let (header, slot) =
+            index_value::decode_header(record.header(), record.created_seq(), seq)?;
         let has_earlier = self.table.has_prefix(record.record_key());
         self.table.insert(
             &record.index_key(),
@@ -561,10 +564,11 @@ impl RecoveryState {
             .for_each(|freed| self.free(freed));
         let max_seq = self.max_seq.get_mut(slot.index())?;
         *max_seq = seq.max(*max_seq);
+        let record_key = Arc::new(RecordKey::from_bytes(record.record_key())?);
         self.records.push(ReplayedRecord {
             slot,
             seq,
-            record_key: RecordKey::from_bytes(record.record_key())?,
+            scope: RecordScope::of_record(&record_key, &header),
             has_earlier,
         });
         Some(())
@@ -690,24 +694,20 @@ impl RecoveryState {
         for ReplayedRecord {
             slot,
             seq,
-            record_key,
+            scope,
             has_earlier,
         } in self.records
         {
-            if !has_earlier
-                && tree.is_absent_from_runs(shared.run_keys.filter_hash(record_key.as_bytes()))
-            {
+            let hash = shared.run_keys.filter_hash(scope.record_key.as_bytes());
+            if !has_earlier && tree.is_absent_from_runs(hash) {
                 continue;
             }
             if self.watermarks.covers(slot, seq) {
-                to_prune.push(record_key.into());
+                to_prune.push(scope);
             } else {
-                prune_queue.push(slot, seq, record_key.into());
+                prune_queue.push(slot, seq, scope);
             }
         }
-        // A key with many new versions is read once.
-        to_prune.sort_unstable();
-        to_prune.dedup();
         let uncommitted = shared.shards.load_markers(end.next_batch);
         if !uncommitted.is_empty() {
             let (reply_tx, _) = tokio::sync::oneshot::channel();

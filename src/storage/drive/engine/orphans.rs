@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use types::{DataId, DataLocation};
+use types::{DataId, DataLocation, SequenceNumber};
 
 use super::committer::{Committer, LogSpace};
 use super::compactor::{remove_obsolete_files, run_job};
@@ -295,19 +295,20 @@ fn is_orphan(
     if shared.generation(data, ReadMode::Point)? != generation {
         return Ok(true);
     }
-    if is_referenced(shared, record_key, data)? {
+    if is_referenced(shared, record_key, SequenceNumber::ZERO, data)? {
         return Ok(false);
     }
-    match record_key.object_of_upload() {
-        Some(object) => is_referenced(shared, &object, data).map(|referenced| !referenced),
+    match record_key.object_of_upload().zip(record_key.upload_id()) {
+        Some((object, upload)) => Ok(!is_referenced(shared, &object, upload, data)?),
         None => Ok(true),
     }
 }
 
-/// Returns whether a record of `record_key` refers to the file.
+/// Returns whether the file belongs to a version of `record_key` that was created from `since` on.
 fn is_referenced(
     shared: &EngineState,
     record_key: &RecordKey,
+    since: SequenceNumber,
     data: DataId,
 ) -> Result<bool, Error> {
     let bytes = record_key.as_bytes();
@@ -319,6 +320,9 @@ fn is_referenced(
         shared.run_keys.filter_hash(bytes),
         ReadMode::Point,
         |_, value| {
+            if value.header.created_seq < since {
+                return false;
+            }
             match value.header.location {
                 DataLocation::File => referenced |= value.header.data_id == data,
                 DataLocation::Parts => parts.push(value),

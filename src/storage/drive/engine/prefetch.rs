@@ -135,10 +135,7 @@ impl Committer {
             }
             Job::Discard(discard, _) => {
                 let targets = discard.records.iter().copied().collect();
-                (
-                    RecordKey::clone(&discard.record_key).into(),
-                    Request::Discard(targets),
-                )
+                (RecordScope::of_discard(discard), Request::Discard(targets))
             }
             _ => return Some(job),
         };
@@ -282,11 +279,13 @@ impl Loader<'_> {
         if let Request::Publish(record) = request {
             return self.load_shard_files(record);
         }
-        let records = self.load_records(scope)?;
-        let mut added = None;
+        let added = match request {
+            Request::Commit(record) => std::slice::from_ref(&record.header),
+            _ => &[],
+        };
+        let records = self.load_records(scope, added)?;
         if let Request::Commit(record) = request {
             self.load_shard_files(record)?;
-            added = Some(&record.header);
             if let Some(copy) = records.iter().find(|value| value.header == record.header) {
                 self.load_log_entry(copy)?;
             }
@@ -327,19 +326,22 @@ impl Loader<'_> {
         if record_key.space() != KeySpace::Parts && !removed.iter().any(is_multipart) {
             return Ok(());
         }
-        let Some(object) = record_key.object_of_upload() else {
+        let Some(completions) = RecordScope::of_completions(record_key) else {
             let prefix = record_key.object_parts_prefix().unwrap_or_default();
             return visit_parts(self.tree, &prefix, self.mode, |_, _| {});
         };
-        let records = self.load_records(&object.into())?;
+        let records = self.load_records(&completions, &[])?;
         let mut multipart = records.iter().filter(|value| is_multipart(value));
         multipart.try_for_each(|value| self.load_log_entry(value).map(drop))
     }
 
-    fn load_records(&self, scope: &RecordScope) -> Result<Vec<IndexValue>, Error> {
-        Ok(scope
-            .load(self.tree, &self.shared.run_keys, self.mode)?
-            .values)
+    fn load_records(
+        &self,
+        scope: &RecordScope,
+        added: &[RecordHeader],
+    ) -> Result<Vec<IndexValue>, Error> {
+        let loaded = scope.load(self.tree, &self.shared.run_keys, added, self.mode)?;
+        Ok(loaded.values)
     }
 
     fn load_file_ids(&self, records: &[IndexValue]) -> Result<Vec<DataId>, Error> {
@@ -366,7 +368,7 @@ impl Loader<'_> {
         }
     }
 
-    /// Loads the generations of a record's files, and the header of a file that is not staged.
+    /// Loads what the committer reads to publish a record's shard files.
     fn load_shard_files(&self, record: &Record) -> Result<(), Error> {
         let shards = &self.shared.shards;
         for data in record.files.iter().copied() {

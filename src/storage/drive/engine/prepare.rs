@@ -12,7 +12,7 @@ use super::keys;
 use super::log_record::{self, FreedSpace, RecordExtent};
 use super::prefetch::visit_parts;
 use super::queue::MovedRecord;
-use super::scope::{RecordScope, may_share_files};
+use super::scope::{Extent, RecordScope};
 use super::stats::Counters;
 use super::tree::{encode_descending, is_record_of};
 use crate::api::{Commit, Discard, Error, Fence, MetaWrite, NO_SHARD, Record, WatermarkUpdate};
@@ -317,29 +317,15 @@ impl Committer {
             .map(|update| &update.change)
     }
 
-    /// Returns the records of a key, newest first, with the pending batch applied.
-    pub(super) fn load_records(&self, record_key: &RecordKey) -> Result<Vec<IndexedRecord>, Error> {
-        Ok(self.load_scope(&record_key.clone().into())?.0)
-    }
-
-    /// Like [`Self::load_records`], but may leave out the versions outside `scope`. Also returns
-    /// whether it did.
-    fn load_scope(&self, scope: &RecordScope) -> Result<(Vec<IndexedRecord>, bool), Error> {
+    /// Returns at least the records in `scope`, newest first, with the pending batch applied.
+    fn load_scope(&self, scope: &RecordScope) -> Result<(Vec<IndexedRecord>, Extent), Error> {
         let record_key = &scope.record_key;
-        let bytes = record_key.as_bytes();
-        let loaded = self.read_index(|mode| scope.load(&self.tree, &self.shared.run_keys, mode))?;
-        let with_key = |value: IndexValue| IndexedRecord {
-            key: record_key.index_key(value.header.created_seq, value.header.seq),
-            value,
-            record: None,
-        };
-        let mut records: Vec<_> = loaded.values.into_iter().map(with_key).collect();
         let updates = self.pending.updates.iter();
         let changes = updates.map(|update| (self.pending.key(update), &update.change));
         let mut last = BTreeMap::new();
-        last.extend(changes.filter(|(key, _)| is_record_of(bytes, key)));
-        records.retain(|indexed| !last.contains_key(indexed.key.as_slice()));
-        for (key, change) in last {
+        last.extend(changes.filter(|(key, _)| is_record_of(record_key.as_bytes(), key)));
+        let mut records = Vec::new();
+        for (key, change) in &last {
             if let Change::Put(value, record) = change
                 && let Some(value) = index_value::decode_value(key, value)
             {
@@ -348,18 +334,18 @@ impl Committer {
                 records.push(IndexedRecord { key, value, record });
             }
         }
-        if loaded.is_partial {
-            // The pending batch can add other versions, and multipart records.
-            records.retain(|indexed| Some(indexed.value.header.created_seq) == scope.version);
-            if records
-                .iter()
-                .any(|indexed| may_share_files(&indexed.value))
-            {
-                return self.load_scope(&scope.widen());
-            }
-        }
+        let pending = Vec::from_iter(records.iter().map(|indexed| indexed.value.header));
+        let run_keys = &self.shared.run_keys;
+        let loaded = self.read_index(|mode| scope.load(&self.tree, run_keys, &pending, mode))?;
+        records.retain(|indexed| loaded.extent.includes(&indexed.value.header));
+        let stored = loaded.values.into_iter().map(|value| IndexedRecord {
+            key: record_key.index_key(value.header.created_seq, value.header.seq),
+            value,
+            record: None,
+        });
+        records.extend(stored.filter(|indexed| !last.contains_key(indexed.key.as_slice())));
         records.sort_by(|left, right| left.key.cmp(&right.key));
-        Ok((records, loaded.is_partial))
+        Ok((records, loaded.extent))
     }
 
     /// Adds metadata KV writes. They have reserved space, because the server cannot start without
@@ -389,11 +375,11 @@ impl Committer {
         Ok(())
     }
 
-    /// Performs any deferred prune of a key, because discarding a record first would uncover those
-    /// that it supersedes. Returns `false` if the discard must wait for the next batch.
-    pub(super) fn prune_before_discard(&mut self, record_key: &RecordKey) -> bool {
+    /// Performs any deferred prune of a discard's versions, because discarding a record first would
+    /// uncover those that it supersedes. Returns `false` if the discard must wait for the next batch.
+    pub(super) fn prune_before_discard(&mut self, discard: &Discard) -> bool {
         let deferred = self.pending.deferred_prunes.len();
-        self.prune_superseded(&record_key.clone().into());
+        self.prune_superseded(&RecordScope::of_discard(discard));
         self.pending.deferred_prunes.len() == deferred
     }
 
@@ -407,7 +393,7 @@ impl Committer {
         if space < LogSpace::Low {
             return Err(Error::Full);
         }
-        let records = self.load_records(&discard.record_key)?;
+        let (records, _) = self.load_scope(&RecordScope::of_discard(discard))?;
         let targets: BTreeSet<_> = discard.records.iter().collect();
         let is_target = |indexed: &IndexedRecord| {
             targets.contains(&(indexed.value.header.created_seq, indexed.value.header.seq))
@@ -428,10 +414,10 @@ impl Committer {
             return self.pending.deferred_prunes.push(scope.clone());
         }
         // If the key is unreadable now, compaction finds it again later.
-        let Ok((records, is_partial)) = self.load_scope(scope) else {
+        let Ok((records, extent)) = self.load_scope(scope) else {
             return;
         };
-        if scope.version.is_some() && !is_partial {
+        if scope.is_native_version() && matches!(extent, Extent::Key) {
             self.pending.pruned_keys.insert(Arc::clone(record_key));
         }
         let is_committed = |indexed: &IndexedRecord| {
@@ -447,16 +433,15 @@ impl Committer {
         }
         let is_superseded = |indexed: &IndexedRecord| {
             let header = &indexed.value.header;
-            newest
-                .get(&header.version)
-                .is_some_and(|newest| *newest > header.seq)
+            newest.get(&header.version) > Some(&header.seq) && extent.allows_removal(header)
         };
         if records.iter().any(is_superseded) {
             let (mut removed, mut remaining): (Vec<IndexedRecord>, Vec<IndexedRecord>) =
                 records.into_iter().partition(is_superseded);
             if removed.len() > max_drops {
-                remaining.extend(removed.drain(max_drops..));
-                self.pending.deferred_prunes.push(scope.widen());
+                // The oldest go first, so that no record outlasts its tombstone.
+                remaining.extend(removed.drain(..removed.len() - max_drops));
+                self.pending.deferred_prunes.push(scope.clone());
             }
             let before = self.pending.buffer.len();
             self.remove_records(record_key, &removed, &remaining, &[]);
@@ -513,8 +498,8 @@ impl Committer {
     /// Returns the files referenced by a part's object, or by an object's parts. Both share files,
     /// and a completed upload may still exist and be completed again.
     fn shared_part_files(&self, record_key: &RecordKey) -> Result<Vec<DataId>, Error> {
-        if let Some(object) = record_key.object_of_upload() {
-            let records = self.load_records(&object)?;
+        if let Some(completions) = RecordScope::of_completions(record_key) {
+            let (records, _) = self.load_scope(&completions)?;
             let unreadable = Error::Corrupt("a record that refers to shard files is unreadable");
             return self.referenced_files(&records).ok_or(unreadable);
         }

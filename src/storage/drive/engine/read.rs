@@ -8,7 +8,7 @@ use types::{DataId, RecordHeader, RecordKind, SequenceNumber, Slot, VersionId};
 use super::bytes::len32;
 use super::index_value::{IndexValue, decode_seqs, decode_value};
 use super::keys;
-use super::record_class;
+use super::search::Search;
 use super::shared::{EngineState, RECORD_MISMATCH, ReadExtent};
 use super::stats::Counters;
 use super::tree::Tree;
@@ -154,10 +154,6 @@ impl EngineState {
 
     /// Reads records without blocking. Returns `None` if the caller must use a blocking read.
     pub(super) fn read_records_cached(&self, request: &RecordsRequest) -> Option<DriveRecords> {
-        // Only long histories are searched for late records.
-        if request.selector == VersionSelector::FirstLate {
-            return None;
-        }
         self.try_read_records(&self.tree(), request, ReadMode::NonBlocking)
             .ok()
     }
@@ -240,41 +236,34 @@ impl EngineState {
         mode: ReadMode,
     ) -> Result<DriveRecords, ReadError> {
         let record_key = request.record_key.as_bytes();
-        let hash = self.run_keys.filter_hash(record_key);
         let mut filter = RecordFilter::new(request.selector);
         let mut found: Vec<IndexValue> = Vec::new();
-        // A search reaches the blocking read only if the history is long or not cached.
-        let is_search_futile = mode != ReadMode::NonBlocking
-            && !record_class::may_find(tree, &self.run_keys, record_key, request.selector)?;
-        let from = match request.selector {
-            VersionSelector::CreatedAt(created_seq) | VersionSelector::Exact(created_seq, _) => {
-                Some(created_seq)
-            }
-            VersionSelector::Window(window) | VersionSelector::Headers(window) => {
-                Some(window.newest)
-            }
-            // Without foreign versions, only a native one can have the ID.
-            VersionSelector::Id(id) if is_search_futile => Some(id),
-            _ if is_search_futile => return Ok(Vec::new()),
-            VersionSelector::Latest
-            | VersionSelector::Id(_)
-            | VersionSelector::Null
-            | VersionSelector::FirstLate
-            | VersionSelector::All => None,
-        };
         let is_too_long =
             |visited| mode == ReadMode::NonBlocking && visited > MAX_NON_BLOCKING_RECORDS;
         let mut visited = 0;
-        tree.visit_records(record_key, from, hash, mode, |_, value| {
-            let committed = || self.is_committed(value.slot, value.header.seq);
-            match filter.choose(&value.header, committed) {
-                Choice::Take => found.push(value),
-                Choice::Skip if !is_search_futile => {}
-                Choice::Skip | Choice::Stop => return false,
+        let mut visit = |value: Option<IndexValue>| {
+            if let Some(value) = value {
+                let committed = || self.is_committed(value.slot, value.header.seq);
+                match filter.choose(&value.header, committed) {
+                    Choice::Take => found.push(value),
+                    Choice::Skip => {}
+                    Choice::Stop => return false,
+                }
             }
             visited += 1;
             !is_too_long(visited)
-        })?;
+        };
+        if let Some(search) = Search::of_selector(request.selector) {
+            search.visit(tree, &self.run_keys, record_key, mode, visit)?;
+        } else {
+            let from = match request.selector {
+                VersionSelector::CreatedAt(created_seq)
+                | VersionSelector::Exact(created_seq, _) => Some(created_seq),
+                selector => selector.window().map(|window| window.newest),
+            };
+            let hash = self.run_keys.filter_hash(record_key);
+            tree.visit_records(record_key, from, hash, mode, |_, value| visit(Some(value)))?;
+        }
         if is_too_long(visited) {
             return Err(ReadError::WouldBlock);
         }

@@ -25,7 +25,7 @@ pub(super) struct Tree {
 }
 
 /// The error for a value that cannot be decoded although its block's hash is valid.
-const MALFORMED_VALUE: Error = Error::Corrupt("malformed index entry");
+pub(super) const MALFORMED_VALUE: Error = Error::Corrupt("malformed index entry");
 
 impl Tree {
     /// Returns all memtables, newest first.

@@ -47,8 +47,8 @@ pub struct MetadataDir {
     path: String,
     /// Whether the path was a mount point when the node started.
     was_mounted: bool,
-    /// Whether a drive whose metadata is lost or outdated opens as rebuilding, which cannot be
-    /// undone. Otherwise it fails to open, and stays unchanged.
+    /// Whether a drive whose subdirectory is lost opens as rebuilding, which cannot be undone.
+    /// Otherwise it fails to open, and stays unchanged.
     pub may_rebuild: bool,
 }
 

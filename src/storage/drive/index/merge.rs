@@ -7,6 +7,7 @@ use parking_lot::RwLock;
 
 use super::memtable::{MemIter, Memtable};
 use super::run::{ReadMode, Run, RunIter};
+use super::tags::BlockQuery;
 use crate::api::Error;
 
 enum Source {
@@ -62,6 +63,8 @@ pub(crate) struct MergeIter {
     /// Whether the current entry of `order[0]` has been returned.
     yielded: bool,
     failed: Option<Error>,
+    /// Whether a search leaves out blocks of any run.
+    skips_blocks: bool,
 }
 
 impl MergeIter {
@@ -73,21 +76,60 @@ impl MergeIter {
         start: &[u8],
         access: ReadMode,
     ) -> Result<Self, Error> {
+        let runs = runs.into_iter().map(|run| run.iter_from(start, access));
+        Self::from_sources(tables, runs, start)
+    }
+
+    /// Like [`Self::new`], but starts at the query's record key, and reads only the blocks that it
+    /// selects. See [`Self::unconfirmed_key`]. The iterator cannot seek.
+    pub(crate) fn search<'r>(
+        tables: impl IntoIterator<Item = Arc<RwLock<Memtable>>>,
+        runs: impl IntoIterator<Item = &'r Arc<Run>>,
+        query: &BlockQuery<'_>,
+        access: ReadMode,
+    ) -> Result<Self, Error> {
+        let mut skips_blocks = false;
+        let runs = runs.into_iter().map(|run| {
+            let (iter, skips) = run.search(query, access)?;
+            skips_blocks |= skips;
+            Ok(iter)
+        });
+        let merge = Self::from_sources(tables, runs, query.record_key)?;
+        Ok(Self {
+            skips_blocks,
+            ..merge
+        })
+    }
+
+    fn from_sources(
+        tables: impl IntoIterator<Item = Arc<RwLock<Memtable>>>,
+        runs: impl Iterator<Item = Result<RunIter, Error>>,
+        start: &[u8],
+    ) -> Result<Self, Error> {
         let memory = tables
             .into_iter()
             .map(|table| Source::Memory(MemIter::new(table, start)));
         let mut sources: Vec<Source> = memory.collect();
         for run in runs {
-            sources.push(Source::Run(Box::new(run.iter_from(start, access)?)));
+            sources.push(Source::Run(Box::new(run?)));
         }
         let mut merge = Self {
             sources,
             order: Vec::new(),
             yielded: false,
             failed: None,
+            skips_blocks: false,
         };
         merge.sort();
         Ok(merge)
+    }
+
+    /// Returns the key of the last entry if a skipped block could hold a newer entry for it.
+    pub(crate) fn unconfirmed_key(&self) -> Option<&[u8]> {
+        match self.front()? {
+            Source::Run(iter) if self.skips_blocks => iter.key(),
+            Source::Run(_) | Source::Memory(_) => None,
+        }
     }
 
     /// Returns the next key and its newest value, skipping deleted keys.

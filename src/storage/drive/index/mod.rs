@@ -9,7 +9,6 @@
 
 mod block;
 mod cache;
-mod classes;
 mod compact;
 mod encryption;
 mod filter;
@@ -19,6 +18,7 @@ mod memtable;
 mod merge;
 mod meta;
 mod run;
+mod tags;
 mod varint;
 mod writer;
 
@@ -30,13 +30,13 @@ mod model_tests;
 mod testing;
 
 pub(crate) use cache::BlockCache;
-pub(crate) use classes::UNMARKED_VALUES_MAX;
 pub(crate) use compact::{Depth, FilterDecision, compact, copy_run, pick_compaction, salvage};
 pub(crate) use encryption::{FilterHash, RunId, RunKeys};
 pub(crate) use memtable::Memtable;
 pub(crate) use merge::MergeIter;
 pub(crate) use meta::RunMeta;
 pub(crate) use run::{KeyRange, ReadMode, Run, copy_path};
+pub(crate) use tags::{BlockQuery, Tag};
 pub(crate) use writer::RunWriter;
 
 use crate::record_key::RecordKey;

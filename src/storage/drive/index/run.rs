@@ -17,10 +17,12 @@ use super::cache::BlockCache;
 use super::encryption::{FilterHash, HASH_LEN, RunCipher, RunId, RunKeys, Section};
 use super::filter::BloomFilter;
 use super::meta::RunMeta;
-use super::{classes, metadata_space, varint};
+use super::tags::BlockQuery;
+use super::{metadata_space, varint};
 use crate::api::Error;
 use crate::cached_read::read_cached;
 use crate::os_error::{UNREADABLE, from_errno, from_io, from_io_read, is_unreadable};
+use crate::record_key::RecordKey;
 
 const MAGIC: [u8; 8] = *b"sarsenr1";
 /// How often an unreadable block is tried before it is considered lost.
@@ -481,12 +483,6 @@ impl Run {
         self.filter.may_contain(key_hash)
     }
 
-    /// Returns `false` if a record key definitely has no value of `class`. Valid only for a key
-    /// with more than [`classes::UNMARKED_VALUES_MAX`] values in this run.
-    pub(crate) fn may_have_class(&self, run_keys: &RunKeys, record_key: &[u8], class: u8) -> bool {
-        classes::may_have(&self.filter, run_keys, record_key, class)
-    }
-
     /// Returns `false` if all of the run's records sort after the keys that start with `prefix`.
     ///
     /// The run's first key does not show this, because every flush writes metadata, which sorts
@@ -509,16 +505,34 @@ impl Run {
         key: &[u8],
         mode: ReadMode,
     ) -> Result<RunIter, Error> {
-        let mut iter = RunIter {
-            run: Arc::clone(self),
-            mode,
-            block: None,
-            bytes: BlockBytes::Owned(Vec::new()),
-            cursor: BlockCursor::default(),
-            state: Ok(IterState::End),
-        };
+        let mut iter = RunIter::new(self, mode);
         iter.seek(key)?;
         Ok(iter)
+    }
+
+    /// Returns a cursor at the first entry of the query's record key. After that key's first block,
+    /// it reads only those that the query selects. Also returns whether it skips any.
+    pub(super) fn search(
+        self: &Arc<Self>,
+        query: &BlockQuery<'_>,
+        mode: ReadMode,
+    ) -> Result<(RunIter, bool), Error> {
+        let find = |key: &[u8]| self.index.find_block(key);
+        let last_key = [query.record_key, &[u8::MAX; RecordKey::SEQ_SUFFIX_LEN]].concat();
+        let later_blocks = find(query.record_key) + 1..find(&last_key) + 1;
+        let mut selected = Vec::new();
+        if !later_blocks.is_empty() {
+            let by_key = (query.keys.as_ref()).map(|keys| find(keys.start())..=find(keys.end()));
+            let has_tag = query.probe(&self.filter);
+            selected.extend(later_blocks.clone().filter(|block| {
+                by_key.as_ref().is_some_and(|blocks| blocks.contains(block)) || has_tag(*block)
+            }));
+        }
+        let skips_blocks = selected.len() < later_blocks.len();
+        let mut iter = RunIter::new(self, mode);
+        iter.selected = Some(selected.into_iter());
+        iter.seek(query.record_key)?;
+        Ok((iter, skips_blocks))
     }
 
     /// Reads and verifies a block into `buffer`, which then holds its bytes without the hash.
@@ -613,9 +627,23 @@ pub(crate) struct RunIter {
     bytes: BlockBytes,
     cursor: BlockCursor,
     state: Result<IterState, Error>,
+    /// The remaining blocks of a search, or `None` to read all.
+    selected: Option<std::vec::IntoIter<usize>>,
 }
 
 impl RunIter {
+    fn new(run: &Arc<Run>, mode: ReadMode) -> Self {
+        Self {
+            run: Arc::clone(run),
+            mode,
+            block: None,
+            bytes: BlockBytes::Owned(Vec::new()),
+            cursor: BlockCursor::default(),
+            state: Ok(IterState::End),
+            selected: None,
+        }
+    }
+
     /// Returns the current key, or `None` at the end and after an error.
     pub(super) fn key(&self) -> Option<&[u8]> {
         (self.state == Ok(IterState::Entry)).then(|| self.cursor.key())
@@ -678,7 +706,10 @@ impl RunIter {
 
     /// Moves to the first entry of the next block.
     fn next_block(&mut self) -> Result<IterState, Error> {
-        let next = self.block.map_or(0, |block| block + 1);
+        let next = match &mut self.selected {
+            Some(selected) => selected.next().unwrap_or(usize::MAX),
+            None => self.block.map_or(0, |block| block + 1),
+        };
         if next >= self.run.index.blocks() {
             return Ok(IterState::End);
         }

@@ -5,11 +5,11 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use super::block::{BlockBuilder, common_prefix_len};
-use super::classes::{ClassMarker, Classifier};
 use super::encryption::{HASH_LEN, RunCipher, RunId, RunKeys, Section};
 use super::filter::BloomFilter;
 use super::meta::RunMeta;
 use super::run::Footer;
+use super::tags::{TagMarker, Tagger};
 use super::{filter_key, metadata_space, varint};
 use crate::api::Error;
 use crate::os_error::from_io;
@@ -46,7 +46,7 @@ pub(crate) struct RunWriter {
     entries: u64,
     deletions: u64,
     filter: BloomFilter,
-    marker: Option<ClassMarker>,
+    marker: Option<TagMarker>,
 }
 
 impl RunWriter {
@@ -80,10 +80,9 @@ impl RunWriter {
         })
     }
 
-    /// Marks the classes of long keys in the filter. Must be called before the first entry is
-    /// added.
-    pub(crate) fn with_classes(mut self, classify: Classifier) -> Self {
-        self.marker = Some(ClassMarker::new(classify));
+    /// Marks the tags of long keys in the filter. Must be called before the first entry is added.
+    pub(crate) fn with_tags(mut self, tagger: Tagger) -> Self {
+        self.marker = Some(TagMarker::new(tagger));
         self
     }
 
@@ -117,10 +116,7 @@ impl RunWriter {
         let record_key = filter_key(key);
         if self.entries == 0 || record_key != filter_key(&self.last) {
             self.filter.insert(self.run_keys.filter_hash(record_key));
-            self.marker.iter_mut().for_each(ClassMarker::begin_key);
-        }
-        if let Some((marker, value)) = self.marker.as_mut().zip(value) {
-            marker.add(&mut self.filter, &self.run_keys, key, value);
+            self.marker.iter_mut().for_each(TagMarker::begin_key);
         }
         // Losing a block loses its whole key range in older runs too. A block with both metadata
         // and records would put all records before its own at risk.
@@ -141,6 +137,12 @@ impl RunWriter {
                 (true, None) => record_key.max(shortest),
             };
             separator.clone_into(&mut self.separator);
+        }
+        if let Some(marker) = &mut self.marker
+            && self.separator.as_slice() > record_key
+        {
+            let block = usize::try_from(self.blocks).unwrap_or(usize::MAX);
+            marker.add(&mut self.filter, &self.run_keys, block, (key, value));
         }
         self.block.add(&self.last, key, value)?;
         self.last.clear();
