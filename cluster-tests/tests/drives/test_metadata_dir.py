@@ -125,7 +125,7 @@ def test_node_with_an_emptied_directory_is_rebuilt_by_its_peers():
         before = snapshot(emptied.drives)
         emptied.spawn()
         wait_for_warning(emptied, "the metadata directory is empty")
-        wait_for_warning(emptied, "will not create another")
+        wait_for_warning(emptied, "too few drives are intact")
         assert_equal(snapshot(emptied.drives), before, "drives of the waiting node")
 
         lab.start(second, third)
@@ -138,6 +138,41 @@ def test_node_with_an_emptied_directory_is_rebuilt_by_its_peers():
             verify(node, *stored, f"after the rebuild, through {node}")
         # This needs the Raft vote of the emptied node.
         wait_until("a bucket is created", lambda: third.signed_request("PUT", "/after")[0] in (200, 409), 60)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mistake", ["empty", "outdated"])
+def test_wrong_directories_on_more_nodes_than_the_parity_covers_lose_nothing(mistake):
+    with Lab(3, 2) as lab:
+        directories = [use_metadata_dir(node) for node in lab.nodes][:2]
+        *affected, intact = lab.start().nodes
+        lab.wait_healed()
+        for node, directory in zip(affected, directories, strict=True):
+            node.stop()
+            if mistake == "empty":
+                (node.home / "wrong").mkdir()
+            else:
+                shutil.copytree(directory, node.home / "wrong")
+        lab.start(*affected)
+        stored = fill(intact, 10)
+        lab.wait_healed()
+        for node in affected:
+            node.stop()
+
+        for node, directory in zip(affected, directories, strict=True):
+            directory.rename(node.home / "original")
+            (node.home / "wrong").rename(directory)
+            node.spawn()
+        warning = "too few drives are intact" if mistake == "empty" else "missing or outdated"
+        for node in affected:
+            wait_until(f"{node} reports the mistake", lambda: warning in node.log.read_text(), 30)
+
+        for node, directory in zip(affected, directories, strict=True):
+            node.kill()
+            shutil.rmtree(directory)
+            (node.home / "original").rename(directory)
+        lab.start(*affected)
+        verify(intact, *stored, "with the original directories")
 
 
 @pytest.mark.slow

@@ -130,6 +130,7 @@ macro_rules! convert_oneof {
 }
 
 convert! { bool, bool, |flag| *flag, |flag| Some(flag) }
+convert! { u8, u32, |number| (*number).into(), |number| number.try_into().ok() }
 convert! { u16, u32, |number| (*number).into(), |number| number.try_into().ok() }
 convert! { u32, u32, |number| *number, |number| Some(number) }
 convert! { u64, u64, |number| *number, |number| Some(number) }

@@ -8,8 +8,8 @@
 //! request connects back to the sender's configured address to confirm it (decision 0044).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -30,7 +30,7 @@ use crate::cluster::messages::{
 };
 use crate::cluster::resolved_config::format_addresses;
 use crate::cluster::startup::WaitLogTimer;
-use crate::drives::discovery::random;
+use crate::drives::discovery::{DriveDiscovery, DrivePosition, Topology, random};
 
 /// Time limit for a peer's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -83,6 +83,8 @@ pub(crate) struct Bootstrapper {
     /// Whether this node is waiting for its peers to name the deployment.
     is_joining: AtomicBool,
     state: Mutex<(BootstrapState, AcceptorStorage)>,
+    /// This node's drives, once they are open.
+    topology: Mutex<Weak<Topology>>,
 }
 
 /// The outcome of broadcasting a request.
@@ -121,6 +123,7 @@ impl Bootstrapper {
             token: random()?,
             is_joining: AtomicBool::new(false),
             state: Mutex::new((state, storage)),
+            topology: Mutex::default(),
         })
     }
 
@@ -145,7 +148,8 @@ impl Bootstrapper {
 
     /// Records the decision and deletes the acceptor state, which formatted drives make
     /// unnecessary.
-    pub(crate) fn finish(&self, decision: BootstrapDecision) {
+    pub(crate) fn finish(&self, decision: BootstrapDecision, topology: &Arc<Topology>) {
+        *self.topology.lock() = Arc::downgrade(topology);
         let mut state = self.state.lock();
         state.0 = BootstrapState::Decided(decision);
         state.1.remove_files();
@@ -199,6 +203,9 @@ impl Bootstrapper {
         if let Some(local) = self.check_hello(&message.hello, &address) {
             log.record_denial(caller, &address, Denial::ConfigurationDiffers);
             return JoinResponse::Mismatch(local);
+        }
+        if let JoinRequest::ListIntactDrives = message.request {
+            return JoinResponse::IntactDrives(self.intact_drives(&message.hello));
         }
         match &self.state.lock().0 {
             BootstrapState::Decided(decision) if !may_release(decision) => {
@@ -258,6 +265,13 @@ impl Bootstrapper {
             Some(JoinResponse::Joined) => Ok(false),
             _ => Err(Denial::NotJoining),
         }
+    }
+
+    /// Returns the drives that `caller` could rebuild from.
+    fn intact_drives(&self, caller: &Hello) -> Vec<DrivePosition> {
+        let topology = self.topology.lock().upgrade();
+        let topology = topology.filter(|own| caller.deployment == Some(own.deployment.to_bytes()));
+        topology.map_or_else(Vec::new, |topology| topology.intact_drives())
     }
 
     fn confirm_join(&self, token: [u8; 32]) -> JoinResponse {
@@ -396,6 +410,42 @@ impl Bootstrapper {
             }
             let jitter = u64::from_be_bytes(random()?) % BACKOFF_JITTER_MS;
             sleep(Duration::from_millis(BACKOFF_MIN_MS + jitter)).await;
+        }
+    }
+
+    /// Waits until the drives whose index this node has lost can be rebuilt from the others.
+    ///
+    /// This node reports no intact drives meanwhile. If a mistake empties the metadata directories
+    /// of more nodes than the parity covers, they all wait and their drives stay unchanged.
+    pub(crate) async fn wait_for_rebuild_sources(
+        &self,
+        discovery: &DriveDiscovery,
+    ) -> Result<(), BootstrapError> {
+        let mut log_timer = WaitLogTimer::new();
+        loop {
+            let mut intact = BTreeSet::new();
+            let on_response = |_, response| {
+                if let JoinResponse::IntactDrives(drives) = response {
+                    intact.extend(drives);
+                }
+                None::<BootstrapDecision>
+            };
+            self.broadcast(&JoinRequest::ListIntactDrives, on_response)
+                .await?;
+            let Some(shortage) = discovery.find_source_shortage(&intact) else {
+                return Ok(());
+            };
+            if log_timer.is_due() {
+                tracing::warn!(
+                    pool = shortage.set.0 + 1,
+                    set = shortage.set.1 + 1,
+                    intact = shortage.intact,
+                    needed = shortage.needed,
+                    "too few drives are intact to rebuild this node's lost metadata; start the \
+                     other nodes, or mount the original metadata directory"
+                );
+            }
+            sleep(Duration::from_millis(BACKOFF_MIN_MS + BACKOFF_JITTER_MS)).await;
         }
     }
 

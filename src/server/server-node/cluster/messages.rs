@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use types::{DeploymentId, NodeId};
 
 use crate::cluster::join_log::Denial;
+use crate::drives::discovery::DrivePosition;
 
 /// The value that the nodes of a new deployment agree on. Not `Debug`, because it holds the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -124,6 +125,8 @@ pub(crate) enum JoinRequest {
     Accept(WireBallot, BootstrapDecision),
     /// Asks whether the recipient sent a request with this token, and still awaits the response.
     ConfirmJoin([u8; 32]),
+    /// Requests the recipient's drives that count toward the read quorum.
+    ListIntactDrives,
 }
 
 /// The response to a [`JoinMessage`].
@@ -145,6 +148,8 @@ pub(crate) enum JoinResponse {
     Joining,
     /// To [`JoinRequest::ConfirmJoin`]: the token is this node's, but another peer responded first.
     Joined,
+    /// To [`JoinRequest::ListIntactDrives`].
+    IntactDrives(Vec<DrivePosition>),
 }
 
 /// The serialized form of a Paxos ballot, with the same ordering.
@@ -185,7 +190,7 @@ impl JoinRequest {
     /// Converts to a Paxos request, if it is one.
     pub(crate) fn into_paxos(self) -> Option<bootstrap::PaxosRequest<BootstrapDecision>> {
         match self {
-            Self::GetDecision | Self::ConfirmJoin(_) => None,
+            Self::GetDecision | Self::ConfirmJoin(_) | Self::ListIntactDrives => None,
             Self::Prepare(ballot) => Some(bootstrap::PaxosRequest::Prepare(ballot.into())),
             Self::Accept(ballot, value) => {
                 Some(bootstrap::PaxosRequest::Accept(ballot.into(), value))
@@ -237,7 +242,8 @@ impl JoinResponse {
             | Self::Mismatch(_)
             | Self::Denied(..)
             | Self::Joining
-            | Self::Joined => return None,
+            | Self::Joined
+            | Self::IntactDrives(_) => return None,
         })
     }
 }
@@ -251,6 +257,7 @@ convert_oneof!(JoinRequest => pb::JoinRequest, pb::join_request::Kind {
     Prepare(ballot) => Prepare(ballot),
     Accept(ballot, decision) => Accept(pb::Proposal { ballot, decision }),
     ConfirmJoin(token) => ConfirmJoin(token),
+    ListIntactDrives => ListIntactDrives(Empty {}),
 });
 convert_oneof!(JoinResponse => pb::JoinResponse, pb::join_response::Kind {
     Decided(decision) => Decided(decision),
@@ -263,7 +270,9 @@ convert_oneof!(JoinResponse => pb::JoinResponse, pb::join_response::Kind {
     Denied(reason, deployment) => Denied(pb::Denial { reason, deployment }),
     Joining => Joining(Empty {}),
     Joined => Joined(Empty {}),
+    IntactDrives(drives) => IntactDrives(pb::IntactDrives { drives }),
 });
+convert_struct!(DrivePosition => pb::DrivePosition { pool, set, index });
 convert_struct!(JoinMessage => pb::JoinMessage { hello, request, address, token });
 convert_struct!(Hello => pb::Hello { from, drives, clock_ms, deployment });
 convert_struct!(BootstrapDecision => pb::Decision { deployment, secret, layout, node_ca });

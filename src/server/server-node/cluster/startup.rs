@@ -165,7 +165,6 @@ pub fn start_node<'a>(
         let (node_config, topology, received_ca) =
             join_or_bootstrap(config, acceptor, node_config, &bootstrapper, discovery).await?;
         let node_config = Arc::new(node_config);
-        let topology = Arc::new(topology);
 
         let mut tasks = JoinSet::new();
         let node_ca = CaManager::load(&topology).await?;
@@ -527,7 +526,7 @@ async fn join_or_bootstrap(
     mut node_config: ResolvedConfig,
     bootstrapper: &Bootstrapper,
     discovery: DriveDiscovery,
-) -> Result<(ResolvedConfig, Topology, NodeCa), ClusterError> {
+) -> Result<(ResolvedConfig, Arc<Topology>, NodeCa), ClusterError> {
     let configured = config
         .cluster_secret
         .as_ref()
@@ -541,6 +540,10 @@ async fn join_or_bootstrap(
         external.map_or_else(random, |secret| Ok(*secret.bytes()))?,
     );
     let local = discovery.deployment();
+    if discovery.has_lost_metadata() {
+        tracing::warn!("the metadata directory is empty; waiting for intact nodes to rebuild from");
+        bootstrapper.wait_for_rebuild_sources(&discovery).await?;
+    }
     let (mut discovery, stored) = load_local_decision(discovery).await?;
     let mut decision = match stored {
         Some(stored) => stored,
@@ -576,10 +579,10 @@ async fn join_or_bootstrap(
             .await
             .map_err(|_| DiscoveryError::Interrupted)?;
     }
-    let topology = format_and_open(discovery, &decision).await?;
+    let topology = Arc::new(format_and_open(discovery, &decision).await?);
     decision.layout = node_config.layout.to_json();
     let received_ca = std::mem::take(&mut decision.node_ca);
-    bootstrapper.finish(decision);
+    bootstrapper.finish(decision, &topology);
     tracing::info!(deployment = %topology.deployment, node = %node_config.node_id, "joined deployment");
     Ok((node_config, topology, received_ca))
 }
@@ -592,12 +595,8 @@ async fn load_local_decision(
     let Some(deployment) = discovery.deployment() else {
         return Ok((discovery, None));
     };
-    if discovery.has_lost_metadata {
-        // The node CA is lost too. Waiting also keeps the drives unchanged while the metadata of
-        // every node is missing, which a common mistake explains better than a failure.
-        tracing::warn!(
-            "the metadata directory is empty; waiting for an intact node to rebuild from"
-        );
+    if discovery.has_lost_metadata() {
+        // The node CA is lost too.
         return Ok((discovery, None));
     }
     let found = spawn_blocking(move || (discovery.secret(), discovery)).await;

@@ -67,7 +67,7 @@ pub use rollback::{log_positions, reopen_rolled_back};
 pub use secret::SecretError;
 pub use secret::{SecretLocation, find_local_secret};
 pub use sets::SetLayout;
-pub(crate) use sets::find_position;
+pub(crate) use sets::{DrivePosition, find_position};
 pub(crate) use shares::update_shares;
 
 /// A drive is considered hung if opening it makes no progress for this long.
@@ -158,6 +158,17 @@ impl Topology {
             .collect()
     }
 
+    /// Returns the local drives that count toward the read quorum.
+    pub(crate) fn intact_drives(&self) -> Vec<DrivePosition> {
+        let mut drives = self.open_drives();
+        drives.retain(|drive| {
+            drive.rebuild_state() == RebuildState::InSync
+                && !matches!(drive.status(), Status::Offline(_))
+        });
+        let position = |drive: &Arc<LocalDrive>| DrivePosition::from(&drive.identity());
+        drives.iter().map(position).collect()
+    }
+
     /// Has this node's standalone drives check and repair their files in the background.
     pub fn request_verification(&self) {
         for drive in self.open_drives() {
@@ -223,8 +234,8 @@ pub struct DriveDiscovery {
     dirs: Vec<DriveDir>,
     limits: Limits,
     metadata_dir: Option<MetadataDir>,
-    /// Whether the metadata directory lacks the index of a drive, which opening then gives up.
-    pub(crate) has_lost_metadata: bool,
+    /// The drives whose index the metadata directory lacks. Opening them starts their rebuild.
+    lost_metadata: BTreeSet<DrivePosition>,
 }
 
 /// Inspects all drive directories of a node without writing. Blocks, with a timeout for hung
@@ -280,7 +291,7 @@ pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, Disc
         dirs,
         limits,
         metadata_dir: None,
-        has_lost_metadata: false,
+        lost_metadata: BTreeSet::new(),
     };
     discovery.check_metadata_dir(config.metadata_dir.as_deref())?;
     Ok(discovery)

@@ -1,6 +1,7 @@
 //! Checks the metadata directory before any drive is opened, and removes the subdirectories of
 //! replaced drives (decision 0098).
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use tokio::time::sleep;
 use types::{DriveId, NodeId};
 
 use crate::drives::discovery::{
-    DiscoveryError, DriveDiscovery, INSPECT_TIMEOUT, SetLayout, Topology, run_parallel,
+    DiscoveryError, DriveDiscovery, DrivePosition, INSPECT_TIMEOUT, SetLayout, Topology,
+    run_parallel,
 };
 use crate::drives::state_init::is_quorum_member;
 
@@ -84,11 +86,44 @@ fn inspect_contents(
     Ok((dir, contents))
 }
 
+/// An erasure set with too few intact drives to rebuild the others.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct SourceShortage {
+    /// The pool, and the number of the set within it.
+    pub(crate) set: (u16, u16),
+    pub(crate) intact: usize,
+    pub(crate) needed: usize,
+}
+
+/// Returns the number of drives that it takes to read the objects of a set.
+fn drives_to_read<S>(set: &SetLayout<S>) -> usize {
+    let geometry = set.classes.standard;
+    geometry.read_quorum().max(geometry.data())
+}
+
+/// Returns the first set that has a `lost` drive and cannot be read from the `intact` ones.
+fn find_shortage<S>(
+    sets: &[SetLayout<S>],
+    lost: &BTreeSet<DrivePosition>,
+    intact: &BTreeSet<DrivePosition>,
+) -> Option<SourceShortage> {
+    sets.iter().find_map(|set| {
+        let is_member = |drive: &&DrivePosition| (drive.pool, drive.set) == set.id;
+        lost.iter().find(is_member)?;
+        let intact = intact.difference(lost).filter(is_member).count();
+        let needed = drives_to_read(set);
+        (intact < needed).then_some(SourceShortage {
+            set: set.id,
+            intact,
+            needed,
+        })
+    })
+}
+
 /// Returns whether the drives of the other nodes suffice to read a set.
 fn is_readable_without(set: &SetLayout<Endpoint>, node: NodeId) -> bool {
-    let geometry = set.classes.standard;
     let remote = set.drives.iter().filter(|drive| drive.node != node);
-    remote.count() >= geometry.read_quorum().max(geometry.data())
+    remote.count() >= drives_to_read(set)
 }
 
 impl DriveDiscovery {
@@ -141,9 +176,34 @@ impl DriveDiscovery {
         }
         dir.may_rebuild = (self.sets.iter()).all(|set| is_readable_without(set, self.node_id));
         contents.check(path, dir.may_rebuild)?;
-        self.has_lost_metadata = dir.may_rebuild && contents.has(&MetadataState::Lost);
+        if dir.may_rebuild {
+            let drives = self.deployment_drives().into_iter().zip(&contents.drives);
+            let lost = drives.filter(|(_, (_, state))| *state == MetadataState::Lost);
+            self.lost_metadata = lost
+                .map(|((_, drive), _)| (&drive.identity).into())
+                .collect();
+        }
+        // A subdirectory that disappears after this check has not been checked against the peers.
+        dir.may_rebuild = self.has_lost_metadata();
         self.metadata_dir = Some(dir);
         Ok(())
+    }
+
+    /// Returns whether opening the drives would discard the index of any of them.
+    pub(crate) fn has_lost_metadata(&self) -> bool {
+        !self.lost_metadata.is_empty()
+    }
+
+    /// Returns a set whose lost indexes cannot be rebuilt from this node's other drives and the
+    /// `remote` ones.
+    pub(crate) fn find_source_shortage(
+        &self,
+        remote: &BTreeSet<DrivePosition>,
+    ) -> Option<SourceShortage> {
+        let local = self.deployment_drives().into_iter();
+        let local = local.map(|(_, drive)| DrivePosition::from(&drive.identity));
+        let intact = local.chain(remote.iter().copied()).collect();
+        find_shortage(&self.sets, &self.lost_metadata, &intact)
     }
 }
 
@@ -205,7 +265,42 @@ fn is_unassigned(state: &State, drive: DriveId) -> bool {
 mod tests {
     use drive::MetadataState::{Lost, OnDrive, Present, Unavailable};
 
+    use placement::StorageClasses;
+
     use super::*;
+
+    #[test]
+    fn lost_index_is_discarded_only_if_its_set_can_be_read_without_it() {
+        let set = |set| SetLayout {
+            id: (0, set),
+            pattern: String::new(),
+            classes: StorageClasses::new(8, "EC:2".parse().ok(), None).unwrap(),
+            drives: vec![(); 8],
+        };
+        let sets = [set(0), set(1)];
+        let drives = |set, indexes: std::ops::Range<u8>| {
+            let position = |index| DrivePosition {
+                pool: 0,
+                set,
+                index,
+            };
+            indexes.map(position).collect::<BTreeSet<_>>()
+        };
+        let lost = drives(1, 0..2);
+        let shortage = |intact| find_shortage(&sets, &lost, &intact).map(|found| found.intact);
+        assert_eq!(shortage(drives(1, 2..8)), None);
+        assert_eq!(shortage(drives(1, 3..8)), Some(5));
+        assert_eq!(
+            shortage(drives(1, 0..7)),
+            Some(5),
+            "lost drives do not count"
+        );
+        assert_eq!(
+            shortage(drives(0, 0..8)),
+            Some(0),
+            "other sets do not count"
+        );
+    }
 
     #[test]
     fn node_starts_only_with_its_own_directory_or_an_empty_one_that_peers_can_refill() {

@@ -21,6 +21,24 @@ pub struct SetLayout<S> {
     pub drives: Vec<S>,
 }
 
+/// The place of a drive in the deployment. All numbers start at zero.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DrivePosition {
+    pub(crate) pool: u16,
+    pub(crate) set: u16,
+    pub(crate) index: u8,
+}
+
+impl From<&Identity> for DrivePosition {
+    fn from(identity: &Identity) -> Self {
+        Self {
+            pool: identity.pool,
+            set: identity.set,
+            index: identity.drive_index,
+        }
+    }
+}
+
 /// Returns the sets of all pools, in configured order.
 pub(super) fn configured_sets(pools: &[Pool]) -> Vec<SetLayout<Endpoint>> {
     let sets = |pool: &Pool| {
