@@ -375,14 +375,14 @@ async fn incompatible_protocol_version_is_reported() {
         .unwrap();
     tokio::spawn(connection);
     let request = http::Request::post("https://node-2/anything")
-        .header("x-sarsen-protocol-oldest", "9")
-        .header("x-sarsen-protocol", "10")
+        .header("x-sarsen-protocol-oldest", "10")
+        .header("x-sarsen-protocol", "11")
         .body(Body::empty())
         .unwrap();
     let response = sender.send_request(request).await.unwrap();
     let error = Status::from_header_map(response.headers()).unwrap();
     assert_eq!(error.code(), Code::FailedPrecondition);
-    let reason = "incompatible protocols: server supports 8 to 8, caller 9 to 10";
+    let reason = "incompatible protocols: server supports 9 to 9, caller 10 to 11";
     assert_eq!(error.message(), reason);
 }
 

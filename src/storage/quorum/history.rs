@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use types::{RecordHeader, RecordKind, SequenceNumber, VersionId};
 
 use crate::drive_mask::DriveMask;
-use crate::responses::MergedRecord;
+use crate::responses::{MergedRecord, QuorumResponses};
 use crate::undecidable::predecessor;
 use crate::write_policy::is_write_quorum;
 
@@ -26,6 +26,20 @@ impl DecidedRecord {
     /// Returns whether the version is deleted.
     pub fn is_tombstone(&self) -> bool {
         self.header.kind == RecordKind::Tombstone
+    }
+
+    /// Returns whether a live version that was decided from the `responses` for one window can be
+    /// superseded by a record outside it.
+    ///
+    /// A PUT replaces the null version without a tombstone. A foreign version is created again only
+    /// after its tombstone, in the same window, is on W drives. Each of those has the tombstone or
+    /// has dropped the record too, so R drives cannot have the record alone.
+    pub fn may_be_superseded_elsewhere(&self, responses: &QuorumResponses) -> bool {
+        let missing = responses.voters().without(self.drives).len();
+        let is_on_read_quorum = responses.voters().len() - missing >= responses.read_quorum();
+        let header = &self.header;
+        !self.is_tombstone()
+            && (header.version == VersionId::Null || !header.has_native_id() && !is_on_read_quorum)
     }
 
     /// Returns whether no version that was created before this one can be the current version.

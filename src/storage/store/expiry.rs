@@ -13,9 +13,8 @@ use std::sync::Arc;
 
 use drive::{InlineFrames, KeySpace, VersionSelector, Window};
 use lifecycle::{Action, ActionKind, Clock, Rules, Version};
-use types::{BucketId, ObjectKey, RecordHeader, RecordKind, VersionId};
+use types::{BucketId, ObjectKey, RecordHeader, RecordKind};
 
-use crate::commit::recovery::{UNDECIDABLE, recover_key};
 use crate::error::Error;
 use crate::multipart::SetUploads;
 use crate::object::get::live_versions;
@@ -60,19 +59,14 @@ impl EvaluatedVersions {
 
     /// Combines the newest versions with those of `window`.
     ///
-    /// Returns `None` if the whole history is needed: foreign versions are not in index order, and
+    /// Returns `None` if the whole history is needed: late versions are not in index order, and
     /// a single version in `head` may or may not be the only one.
     pub(crate) fn of_window(
         head: &[RecordHeader],
         window: Window,
         versions: &[RecordHeader],
     ) -> Option<Self> {
-        if head.len() < 2
-            || head
-                .iter()
-                .chain(versions)
-                .any(|header| header.foreign.is_some())
-        {
+        if head.len() < 2 || head.iter().chain(versions).any(RecordHeader::is_late) {
             return None;
         }
         let newer = head
@@ -299,11 +293,7 @@ impl ErasureSet {
         loc: &KeyLocation,
         selector: VersionSelector,
     ) -> Result<FencedVersions, Error> {
-        let recovered = recover_key(self, guard, &loc.record_key, loc.slot, selector);
-        let recovered = Box::pin(recovered).await?;
-        if !recovered.history.presumed.is_empty() {
-            return Err(UNDECIDABLE);
-        }
+        let recovered = self.recover_live_versions(guard, loc, selector).await?;
         Ok(FencedVersions {
             lease: recovered.lease,
             versions: EvaluatedVersions::whole(live_versions(recovered.history.versions)),
@@ -320,26 +310,15 @@ impl ErasureSet {
     ) -> Result<Option<FencedVersions>, Error> {
         let head = Window::of_range(&(window.head.oldest..=Window::whole().newest));
         let range = Window::of_range(&window.versions.range());
-        let mut head = self
+        let head = self
             .read_fenced(guard, loc, VersionSelector::Headers(head))
             .await?;
-        let mut read = self
+        let read = self
             .read_fenced(guard, loc, VersionSelector::Window(range))
             .await?;
-        let mut is_same_lease = head.lease == read.lease;
-        let is_null = |header: &RecordHeader| header.version == VersionId::Null;
-        let (head, versions) = (&mut head.versions.headers, &mut read.versions.headers);
-        if head.iter().chain(&*versions).any(is_null) {
-            // It may be superseded outside these ranges.
-            let null = self.read_fenced(guard, loc, VersionSelector::Null).await?;
-            is_same_lease &= null.lease == read.lease;
-            let is_live =
-                |header: &RecordHeader| !is_null(header) || null.versions.headers.contains(header);
-            head.retain(is_live);
-            versions.retain(is_live);
-        }
-        let versions = EvaluatedVersions::of_window(head, range, versions);
-        let versions = versions.filter(|_| is_same_lease);
+        let (newest, versions) = (&head.versions.headers, &read.versions.headers);
+        let versions = EvaluatedVersions::of_window(newest, range, versions);
+        let versions = versions.filter(|_| head.lease == read.lease);
         Ok(versions.map(|versions| FencedVersions { versions, ..read }))
     }
 

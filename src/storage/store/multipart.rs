@@ -18,7 +18,7 @@ pub(crate) mod cleanup;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drive::{Scan, VersionSelector};
+use drive::{Scan, VersionSelector, Window};
 use futures_util::future::BoxFuture;
 use quorum::{DriveMask, ListDecision};
 use types::{DataLocation, Etag, RecordHeader, RecordKind, SequenceNumber, Timestamp, VersionId};
@@ -254,7 +254,7 @@ impl<'a> SetUploads<'a> {
         let loc = &upload_loc.object;
         let guard = self.set.leaseholder.lock(&loc.record_key).await?;
         let record_key = &loc.record_key;
-        let selector = VersionSelector::All;
+        let selector = completions_of(upload_loc.id);
         let recovered =
             recover_key_presuming(self.set, &guard, record_key, loc.slot, selector, wait_for)
                 .await?;
@@ -568,6 +568,11 @@ impl<'a> SetUploads<'a> {
             .commit_version_locked(&upload_loc.object, guard, lease, &change, &content)
             .await
     }
+}
+
+/// Selects the object versions that can be the result of an upload: those created after it.
+fn completions_of(upload_id: SequenceNumber) -> VersionSelector {
+    VersionSelector::Window(Window::of_range(&(upload_id..=Window::whole().newest)))
 }
 
 /// Writes an upload's tombstone, then removes its parts in the background.

@@ -5,10 +5,8 @@
 
 use std::sync::Arc;
 
-use drive::{VersionSelector, Window};
 use types::VersionId;
 
-use crate::commit::recovery::{WaitFor, recover_key_presuming};
 use crate::error::Error;
 use crate::protocol::queue::CurrentVersion;
 use crate::record::location::KeyLocation;
@@ -68,9 +66,7 @@ impl ErasureSet {
         loc: &KeyLocation,
         removed: VersionId,
     ) -> Result<CurrentVersion, Error> {
-        let key = &loc.record_key;
-        let all = VersionSelector::Headers(Window::whole());
-        let read = recover_key_presuming(self, guard, key, loc.slot, all, WaitFor::Quorum).await?;
+        let read = self.recover_head(guard, loc).await?;
         let mut history = read.history;
         history
             .versions

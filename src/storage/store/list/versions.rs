@@ -1,16 +1,15 @@
 //! `ListObjectVersions`: lists all versions and delete markers.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drive::VersionSelector;
 use quorum::ListDecision;
-use types::{RecordHeader, RecordKind, VersionId, sort_versions};
+use types::{RecordHeader, RecordKind, VersionId};
 
 use crate::commit::recovery::UNDECIDABLE;
 use crate::error::Error;
 use crate::list::{KeyLocator, ListRequest, ListStart, ListView, MergeItem, MergedListing};
-use crate::object::history::Excerpt;
+use crate::object::history::{Excerpt, merge_versions};
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
 
@@ -84,12 +83,7 @@ impl ListView for AllVersionsView {
 
     fn merge(mut one: Vec<RecordHeader>, other: Vec<RecordHeader>) -> Vec<RecordHeader> {
         one.extend(other);
-        one.sort_by_key(|header| std::cmp::Reverse(header.created_seq));
-        // The null version appears twice if it was overwritten between the reads of the two sets.
-        let mut seen = BTreeSet::new();
-        one.retain(|header| seen.insert(header.version));
-        sort_versions(&mut one, |header| header);
-        one
+        merge_versions(one)
     }
 }
 

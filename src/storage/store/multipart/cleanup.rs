@@ -19,6 +19,7 @@ use types::{DataId, DataLocation, SequenceNumber, Slot};
 use crate::error::{Cause, Error};
 use crate::list::CurrentView;
 use crate::list::scan::SetScan;
+use crate::multipart::completions_of;
 use crate::protocol::heal::HealDepth;
 use crate::record::location::UploadLocation;
 use crate::set::ErasureSet;
@@ -102,8 +103,7 @@ async fn try_clean_up_parts(
 ) -> Result<(), Error> {
     let slot = upload_loc.upload.slot;
     let fence = set.leaseholder.lease(slot)?.fence;
-    let references =
-        wait_for_references(set, &upload_loc.object.record_key, fence, referenced).await?;
+    let references = wait_for_references(set, upload_loc, fence, referenced).await?;
     let scan = Scan {
         start: upload_loc.parts_prefix(),
         prefix: upload_loc.parts_prefix(),
@@ -158,7 +158,8 @@ pub(crate) async fn clean_up_orphan_part(
     let object = record_key.object_of_upload().ok_or(Error::Damaged)?;
     let object = Arc::new(object);
     let fence = set.leaseholder.lease(slot)?.fence;
-    let references = read_references(set, &object, fence).await?;
+    let upload_id = record_key.upload_id().ok_or(Error::Damaged)?;
+    let references = read_references(set, &object, upload_id, fence).await?;
     let cleanup = discard_part(set, record_key, fence, &references).await;
     if (!cleanup.on_all_drives || cleanup.retained) && !references.files.is_empty() {
         set.heal_queue.push(&object, slot, HealDepth::Records);
@@ -166,17 +167,18 @@ pub(crate) async fn clean_up_orphan_part(
     Ok(cleanup)
 }
 
-/// Returns every file that any record of the object references on any drive.
+/// Returns every file that a version of the object since the upload references on any drive.
 ///
 /// All drives must respond, because only a fenced drive rejects late commits from an earlier
 /// leaseholder.
 async fn read_references(
     set: &Arc<ErasureSet>,
     object: &Arc<RecordKey>,
+    upload_id: SequenceNumber,
     fence: Fence,
 ) -> Result<FileReferences, Error> {
     let mut references = FileReferences::default();
-    for records in fenced_read_all(set, object, fence, VersionSelector::All).await {
+    for records in fenced_read_all(set, object, fence, completions_of(upload_id)).await {
         let records = records.ok_or(NOT_ALL_RESPOND)?;
         // A corrupt record could reference any file. Queue it for heal, because a heal scan
         // compares only headers and would miss it.
@@ -195,10 +197,11 @@ async fn read_references(
 /// to store it.
 async fn wait_for_references(
     set: &Arc<ErasureSet>,
-    object: &Arc<RecordKey>,
+    upload_loc: &UploadLocation,
     fence: Fence,
     referenced: ReferencedParts,
 ) -> Result<FileReferences, Error> {
+    let object = &upload_loc.object.record_key;
     let mut polls = 0;
     loop {
         let responses = match referenced {
@@ -220,7 +223,7 @@ async fn wait_for_references(
                 (FileReferences { files, by_drive }, is_consistent)
             }
             None => {
-                let references = read_references(set, object, fence).await?;
+                let references = read_references(set, object, upload_loc.id, fence).await?;
                 let is_consistent = references
                     .by_drive
                     .iter()

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use drive::{VersionSelector, Window};
+use drive::VersionSelector;
 use quorum::{DecidedRecord, DriveMask};
 use types::{
     DataId, DataLocation, Etag, RecordHeader, RecordKind, SequenceNumber, StorageClass, Timestamp,
@@ -262,10 +262,7 @@ impl ErasureSet {
         {
             return Ok(requested);
         }
-        let all = VersionSelector::Headers(Window::whole());
-        let recovered =
-            recover_key_presuming(self, guard, &loc.record_key, loc.slot, all, WaitFor::Quorum);
-        let history = Box::pin(recovered).await?.history;
+        let history = Box::pin(self.recover_head(guard, loc)).await?.history;
         let mut versions = history
             .versions
             .iter()

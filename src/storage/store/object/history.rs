@@ -1,19 +1,29 @@
 //! Reads the live versions of a key, in whole or one window at a time (decision 0097).
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use drive::{InlineFrames, RecordsRequest, VersionSelector, Window};
-use quorum::VersionsDecision;
-use types::{RecordHeader, SequenceNumber, VersionId};
+use quorum::{DecidedRecord, VersionsDecision};
+use types::{RecordHeader, SequenceNumber, VersionId, sort_versions};
 
-use crate::commit::recovery::{UNDECIDABLE, WaitFor, recover_key, recover_key_presuming};
+use crate::commit::recovery::{
+    RecoveredKey, UNDECIDABLE, WaitFor, recover_key, recover_key_presuming,
+};
 use crate::error::Error;
+use crate::object::foreign::selector_of_id;
 use crate::object::get::live_versions;
 use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::messages::{ForwardedResponse, KeyOp};
 use crate::record::location::KeyLocation;
+use crate::set::key_locks::KeyGuard;
 use crate::set::{DriveResponses, ErasureSet};
+
+/// A response of the leaseholder has the versions of this many windows, to stay within the message
+/// size limit.
+const WINDOWS_PER_RESPONSE: usize = 64;
 
 /// The part of a history that one page of a listing can show.
 #[derive(Debug, Clone, Copy)]
@@ -36,7 +46,7 @@ impl ErasureSet {
     /// Returns the live versions at the start of a window, and the rest of the window.
     ///
     /// Reads from a read quorum (commit rule 7, reads), and falls back to the leaseholder if the
-    /// responses are inconclusive. A null or foreign version may be superseded outside the window.
+    /// responses are inconclusive.
     pub(crate) async fn read_window(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -54,12 +64,21 @@ impl ErasureSet {
             Some((found, range))
         };
         let selector = VersionSelector::Headers(window);
-        let (found, range) = self.query_headers(loc, selector, decide).await?;
-        let versions = match found {
-            Some(found) => live_versions(found),
-            None => self.read_history_via_leaseholder(loc, &range).await?,
+        let ((found, range), responses) = self.query_headers(loc, selector, decide).await?;
+        let rest = window.below(*range.start());
+        let Some(found) = found else {
+            return Ok((self.read_history_via_leaseholder(loc, &range).await?, rest));
         };
-        Ok((versions, window.below(*range.start())))
+        let mut versions = Vec::with_capacity(found.len());
+        for version in found {
+            let header = version.header;
+            let is_live = !needs_confirmation(&version, &responses, &range) || {
+                let newest = self.find_version(loc, header.version).await?;
+                newest.is_some_and(|newest| newest.created_seq == header.created_seq)
+            };
+            versions.extend(is_live.then_some(header));
+        }
+        Ok((versions, rest))
     }
 
     async fn query_headers<T>(
@@ -67,7 +86,7 @@ impl ErasureSet {
         loc: &KeyLocation,
         selector: VersionSelector,
         decide: impl FnMut(&DriveResponses) -> Option<T>,
-    ) -> Result<T, Error> {
+    ) -> Result<(T, DriveResponses), Error> {
         let request = RecordsRequest {
             raise_fence: None,
             slot: loc.slot,
@@ -77,8 +96,8 @@ impl ErasureSet {
         };
         let drive_indices: Vec<usize> = (0..self.len()).collect();
         let initial = self.standard.read_quorum();
-        let query = self.query_drives(&request, &drive_indices, initial, decide);
-        Ok(query.await?.0)
+        self.query_drives(&request, &drive_indices, initial, decide)
+            .await
     }
 
     async fn read_history_via_leaseholder(
@@ -92,16 +111,41 @@ impl ErasureSet {
                 return result;
             }
         }
-        let op = KeyOp::ReadHistory(Window::of_range(range));
-        match self.dispatch(loc, op).await? {
-            ForwardedResponse::History(headers) => Ok(headers),
-            _ => Err(UNEXPECTED_MESSAGE),
+        let max_records = WINDOWS_PER_RESPONSE.saturating_mul(self.services.history_window_len);
+        let mut rest = Some(Window {
+            max_records,
+            ..Window::of_range(range)
+        });
+        let mut versions = Vec::new();
+        while let Some(page) = rest {
+            let op = KeyOp::ReadHistory(Window::of_range(range), page);
+            let ForwardedResponse::History(headers) = self.dispatch(loc, op).await? else {
+                return Err(UNEXPECTED_MESSAGE);
+            };
+            let last = headers.last().filter(|_| page.is_filled_by(headers.len()));
+            rest = last.and_then(|last| page.below(last.created_seq));
+            versions.extend(headers);
         }
+        Ok(merge_versions(versions))
+    }
+
+    /// Like [`Self::read_history_fenced`], but returns only one `page`, by descending `created_seq`.
+    pub(crate) async fn read_history_page(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        range: &RangeInclusive<SequenceNumber>,
+        page: Window,
+    ) -> Result<Vec<RecordHeader>, Error> {
+        let mut versions = self.read_history_fenced(loc, range).await?;
+        versions.retain(|header| page.range().contains(&header.created_seq));
+        versions.sort_by_key(|header| Reverse(header.created_seq));
+        versions.truncate(page.max_records);
+        Ok(versions)
     }
 
     /// Returns the live versions whose `created_seq` is in `range`, from a fenced read. This
     /// process must be the leaseholder.
-    pub(crate) async fn read_history_fenced(
+    async fn read_history_fenced(
         self: &Arc<Self>,
         loc: &KeyLocation,
         range: &RangeInclusive<SequenceNumber>,
@@ -115,17 +159,79 @@ impl ErasureSet {
             recover_key_presuming(self, &guard, key, slot, latest, WaitFor::Quorum).await?;
         }
         let selector = VersionSelector::Headers(window);
-        let recovered = recover_key(self, &guard, key, slot, selector).await?;
-        if !recovered.history.presumed.is_empty() {
-            return Err(UNDECIDABLE);
-        }
+        let recovered = self.recover_live_versions(&guard, loc, selector).await?;
         Ok(live_versions(recovered.history.versions))
+    }
+
+    /// Reads a history or a window with a fenced read, and leaves out the versions that are
+    /// superseded outside it.
+    ///
+    /// # Errors
+    ///
+    /// [`UNDECIDABLE`] if a version is only presumed to be committed.
+    pub(crate) async fn recover_live_versions(
+        self: &Arc<Self>,
+        guard: &KeyGuard,
+        loc: &KeyLocation,
+        selector: VersionSelector,
+    ) -> Result<RecoveredKey, Error> {
+        let recover = async |selector| {
+            let recovered = recover_key(self, guard, &loc.record_key, loc.slot, selector);
+            let recovered = Box::pin(recovered).await?;
+            let is_proven = recovered.history.presumed.is_empty();
+            is_proven.then_some(recovered).ok_or(UNDECIDABLE)
+        };
+        let mut recovered = recover(selector).await?;
+        let range = selector.window().unwrap_or(Window::whole()).range();
+        for version in std::mem::take(&mut recovered.history.versions) {
+            let is_live = !needs_confirmation(&version, &recovered.responses, &range) || {
+                let newest = recover(selector_of_id(version.header.version))
+                    .await?
+                    .history;
+                newest.current().map(|newest| newest.header) == Some(version.header)
+            };
+            recovered
+                .history
+                .versions
+                .extend(is_live.then_some(version));
+        }
+        Ok(recovered)
+    }
+
+    /// Reads the headers of the newest versions with a fenced read: the current version and its
+    /// successor at least, as far as they exist.
+    pub(crate) async fn recover_head(
+        self: &Arc<Self>,
+        guard: &KeyGuard,
+        loc: &KeyLocation,
+    ) -> Result<RecoveredKey, Error> {
+        let mut window = Window::first(self.services.history_window_len);
+        loop {
+            let find_end = |responses: &DriveResponses| {
+                let votes = &responses.votes;
+                let has_quorum = votes.voters().len() >= votes.read_quorum();
+                has_quorum.then(|| votes.common_end(window.max_records))
+            };
+            let first = VersionSelector::Headers(window);
+            let (end, _) = self.query_headers(loc, first, find_end).await?;
+            let range = end.unwrap_or(window.oldest)..=window.newest;
+            let selector = VersionSelector::Headers(Window::of_range(&range));
+            let (key, wait_for) = (&loc.record_key, WaitFor::Quorum);
+            let head =
+                recover_key_presuming(self, guard, key, loc.slot, selector, wait_for).await?;
+            let in_order = (head.history.versions.iter())
+                .filter(|version| !version.is_tombstone() && !version.header.is_late());
+            if end.is_none() || in_order.count() >= 2 {
+                return Ok(head);
+            }
+            window.max_records = window.max_records.saturating_mul(8);
+        }
     }
 
     /// Returns the marker version and at least `excerpt.len` older ones, as far as they exist. If
     /// the marker version is deleted, the result starts with the current version.
     ///
-    /// Returns `None` if their order depends on the whole history, because of foreign versions.
+    /// Returns `None` if their order depends on the whole history, because of late versions.
     pub(crate) async fn read_excerpt(
         self: &Arc<Self>,
         loc: &KeyLocation,
@@ -133,13 +239,17 @@ impl ErasureSet {
     ) -> Result<Option<Vec<RecordHeader>>, Error> {
         let marker = match excerpt.after {
             None => None,
-            Some(VersionId::Null) => self.find_null(loc).await?.map(|null| null.created_seq),
-            Some(VersionId::Versioned(id)) if self.leaseholder.may_have_issued(id) => Some(id),
-            Some(VersionId::Versioned(_)) => return Ok(None),
+            Some(id) => match (self.find_version(loc, id).await?, id) {
+                (Some(header), _) => Some(header.created_seq),
+                (None, VersionId::Versioned(id)) if self.leaseholder.may_have_issued(id) => {
+                    Some(id)
+                }
+                (None, _) => None,
+            },
         };
         let top = Window::whole().newest;
         let Some(marker) = marker else {
-            return self.read_local_versions(loc, top, excerpt.len).await;
+            return self.read_ordered_versions(loc, top, excerpt.len).await;
         };
         // Neither the marker nor a null version that is replaced meanwhile counts.
         let len = excerpt.len.saturating_add(2);
@@ -147,16 +257,13 @@ impl ErasureSet {
         if self.has_late_version(loc).await? {
             return Ok(None);
         }
-        let Some(mut versions) = self.read_local_versions(loc, marker, len).await? else {
+        let Some(mut versions) = self.read_ordered_versions(loc, marker, len).await? else {
             return Ok(None);
         };
         if versions.first().map(|header| header.version) == excerpt.after {
             return Ok(Some(versions));
         }
-        if self.has_foreign_id(loc, marker).await? {
-            return Ok(None);
-        }
-        let Some(newest) = self.read_local_versions(loc, top, 1).await? else {
+        let Some(newest) = self.read_ordered_versions(loc, top, 1).await? else {
             return Ok(None);
         };
         if let Some(current) = newest.first().filter(|header| header.created_seq > marker) {
@@ -164,12 +271,14 @@ impl ErasureSet {
             versions.retain(|header| header.version != current.version);
             versions.insert(0, *current);
         }
-        Ok(Some(versions))
+        // A deleted foreign version can have an ID that looks like a position.
+        let has_foreign = versions.iter().any(|header| header.foreign.is_some());
+        Ok((!has_foreign).then_some(versions))
     }
 
     /// Returns at least `len` live versions from `newest` on, as far as they exist, or `None` if it
-    /// meets a foreign one.
-    pub(crate) async fn read_local_versions(
+    /// meets a late one.
+    pub(crate) async fn read_ordered_versions(
         self: &Arc<Self>,
         loc: &KeyLocation,
         newest: SequenceNumber,
@@ -183,16 +292,10 @@ impl ErasureSet {
         let mut versions = Vec::new();
         while let Some(window) = rest.filter(|_| versions.len() < len) {
             let (found, next) = self.read_window(loc, window).await?;
-            for header in found {
-                if header.foreign.is_some() {
-                    return Ok(None);
-                }
-                let is_superseded = header.version == VersionId::Null && {
-                    let null = self.find_null(loc).await?;
-                    null.is_none_or(|null| null.created_seq != header.created_seq)
-                };
-                versions.extend((!is_superseded).then_some(header));
+            if found.iter().any(RecordHeader::is_late) {
+                return Ok(None);
             }
+            versions.extend(found);
             // Many deleted versions may follow.
             let max_records = max_records.max(self.services.history_window_len);
             rest = next.map(|next| Window {
@@ -203,20 +306,13 @@ impl ErasureSet {
         Ok(Some(versions))
     }
 
-    async fn find_null(self: &Arc<Self>, loc: &KeyLocation) -> Result<Option<RecordHeader>, Error> {
-        let found = self.read_version(loc, VersionSelector::Null, InlineFrames::Small);
-        Ok(Box::pin(found).await?.map(|(header, _)| header))
-    }
-
-    /// Returns whether a live foreign version has an ID that looks like a native one.
-    async fn has_foreign_id(
+    async fn find_version(
         self: &Arc<Self>,
         loc: &KeyLocation,
-        id: SequenceNumber,
-    ) -> Result<bool, Error> {
-        let found = self.read_version(loc, VersionSelector::Id(id), InlineFrames::Small);
-        let found = Box::pin(found).await?;
-        Ok(found.is_some_and(|(header, _)| !header.has_native_id()))
+        id: VersionId,
+    ) -> Result<Option<RecordHeader>, Error> {
+        let found = self.read_version(loc, selector_of_id(id), InlineFrames::Small);
+        Ok(Box::pin(found).await?.map(|(header, _)| header))
     }
 
     /// Returns `false` if a read quorum has no late record, so that none is committed.
@@ -225,7 +321,26 @@ impl ErasureSet {
             let votes = &responses.votes;
             (votes.voters().len() >= votes.read_quorum()).then(|| votes.headers().next().is_some())
         };
-        self.query_headers(loc, VersionSelector::FirstLate, decide)
-            .await
+        let query = self.query_headers(loc, VersionSelector::FirstLate, decide);
+        Ok(query.await?.0)
     }
+}
+
+/// Returns whether a version that was decided within `range` needs a lookup by its ID.
+fn needs_confirmation(
+    version: &DecidedRecord,
+    responses: &DriveResponses,
+    range: &RangeInclusive<SequenceNumber>,
+) -> bool {
+    *range != Window::whole().range() && version.may_be_superseded_elsewhere(&responses.votes)
+}
+
+/// Sorts the results of several reads of a history into the order that clients see.
+pub(crate) fn merge_versions(mut versions: Vec<RecordHeader>) -> Vec<RecordHeader> {
+    versions.sort_by_key(|header| Reverse(header.created_seq));
+    // The null version appears twice if it was overwritten between the reads.
+    let mut seen = BTreeSet::new();
+    versions.retain(|header| seen.insert(header.version));
+    sort_versions(&mut versions, |header| header);
+    versions
 }

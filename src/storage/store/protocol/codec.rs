@@ -68,7 +68,7 @@ convert_oneof!(KeyOp => pb::KeyOperation, pb::key_operation::Kind {
         FindCompletedUpload(pb::FindCompletedUpload { etag, now }),
     AbortUpload(now) => AbortUpload(pb::AbortUpload { now }),
     ReadVersion(selector) => ReadVersion(selector),
-    ReadHistory(window) => ReadHistory(window),
+    ReadHistory(range, page) => ReadHistory(pb::ReadHistory { range, page }),
     Heal(request) => Heal(request),
     HealDryRun(depth) => HealDryRun(depth),
     FindDamage(depth) => FindDamage(depth),

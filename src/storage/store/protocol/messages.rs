@@ -81,8 +81,8 @@ pub(crate) enum KeyOp {
     AbortUpload(Timestamp),
     /// Resolve the selected version with a fenced read (commit rule 5, negative responses).
     ReadVersion(VersionSelector),
-    /// Resolve the versions in the window's range with a fenced read.
-    ReadHistory(Window),
+    /// Resolve the versions in the first window with a fenced read, and return those in the second.
+    ReadHistory(Window, Window),
     /// Heal the key.
     Heal(HealRequest),
     /// Report what heal would find.
@@ -149,7 +149,7 @@ impl KeyOp {
         matches!(
             self,
             Self::ReadVersion(_)
-                | Self::ReadHistory(_)
+                | Self::ReadHistory(..)
                 | Self::Heal(_)
                 | Self::HealDryRun(_)
                 | Self::FindDamage(_)
@@ -173,7 +173,7 @@ impl KeyOp {
             Self::UpdateMetadata(..) | Self::FindCompletedUpload(..) | Self::AbortUpload(_) => {
                 false
             }
-            Self::ReadVersion(_) | Self::ReadHistory(_) | Self::Heal(_) | Self::HealDryRun(_) => {
+            Self::ReadVersion(_) | Self::ReadHistory(..) | Self::Heal(_) | Self::HealDryRun(_) => {
                 false
             }
         }

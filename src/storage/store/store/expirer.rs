@@ -158,14 +158,14 @@ impl DueKey {
         evaluation: &Evaluation<'_>,
     ) -> Result<Option<usize>, Error> {
         let mut newest = Window::whole().newest;
-        let head = set.read_local_versions(loc, newest, evaluation.head_len());
+        let head = set.read_ordered_versions(loc, newest, evaluation.head_len());
         let head = head.await?.unwrap_or_default();
         let Some(head_end) = head.last() else {
             return Ok(None);
         };
         let head_range = Window::of_range(&(head_end.created_seq..=newest));
         let mut len = 1;
-        while let Some(versions) = set.read_local_versions(loc, newest, PAGE_LEN).await? {
+        while let Some(versions) = set.read_ordered_versions(loc, newest, PAGE_LEN).await? {
             let oldest = versions.last().map_or(newest, |last| last.created_seq);
             let window = ExpiryWindow {
                 head: head_range,
@@ -325,8 +325,7 @@ impl<'a> Expirer<'a> {
             actions: Vec::new(),
             requests: Vec::new(),
         };
-        // An incomplete history has no foreign version.
-        if is_long && headers.iter().all(|header| header.foreign.is_none()) {
+        if is_long {
             match Box::pin(due.evaluate_windows(set, &loc, &evaluation)).await {
                 Ok(Some(len)) => return Ok((len, due.unless_empty())),
                 Ok(None) | Err(UNDECIDABLE) => headers = set.listed_versions(&loc).await?,

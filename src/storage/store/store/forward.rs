@@ -160,8 +160,9 @@ impl ErasureSet {
                 let decided = self.read_version_fenced(&loc, *selector).await?;
                 ForwardedResponse::Current(decided.map(|(header, _)| header))
             }
-            KeyOp::ReadHistory(window) => {
-                ForwardedResponse::History(self.read_history_fenced(&loc, &window.range()).await?)
+            KeyOp::ReadHistory(window, page) => {
+                let headers = self.read_history_page(&loc, &window.range(), *page).await?;
+                ForwardedResponse::History(headers)
             }
             KeyOp::HealDryRun(depth) => ForwardedResponse::HealReport(
                 heal(self, record_key, loc.slot, *depth, HealMode::DryRun).await?,

@@ -212,7 +212,8 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
             VersionSelector::Exact(created_seq, seq)
         )),
         (arb_seq(), arb_seq()).prop_map(|(oldest, newest)| KeyOp::ReadHistory(
-            drive::Window::of_range(&(oldest..=newest))
+            drive::Window::of_range(&(oldest..=newest)),
+            drive::Window::first(7)
         )),
         Just(KeyOp::Expire(None)),
         (arb_seq(), arb_seq()).prop_map(|(oldest, newest)| {

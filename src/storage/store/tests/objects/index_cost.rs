@@ -311,6 +311,9 @@ async fn cost_of_common_requests_follows_the_runs_not_the_versions() {
         "get unknown",
         "tag unknown",
         "delete unknown",
+        "get null",
+        "tag null",
+        "delete null",
     ] {
         assert!(
             long[request] <= 2 * long["runs"] * short[request],

@@ -1,6 +1,7 @@
 //! Listings, heal and lifecycle rules on histories that span many windows.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use drive::{Commit, Discard, Drive, Fault, Fence, MemoryDrive, Record};
@@ -20,6 +21,8 @@ use crate::fixture::{
 };
 use crate::heal_scan::{run_scan, verified_drives};
 use crate::lease_change::HookedDrive;
+use crate::network::RequestOutcome;
+use crate::nodes::Nodes;
 use crate::object_lock::{Cluster, day};
 
 async fn put_version(store: &Store, body: &[u8]) -> VersionId {
@@ -129,6 +132,77 @@ async fn pages_show_each_live_version_once_and_read_only_windows() {
     assert!(longest <= 12, "{longest}");
 }
 
+fn foreign_id(number: u8) -> VersionId {
+    VersionId::Versioned(SequenceNumber::from_bytes([number; 16]))
+}
+
+/// Imports a version whose rank rises with `nanos`.
+async fn import(store: &Store, id: VersionId, nanos: u32) {
+    let version = ForeignVersion {
+        replaces_later: false,
+        id,
+        origin: ForeignOrigin::Replica,
+        modified: NanoTimestamp::from(day(3)).add_nanos(nanos.into()),
+        etag: None,
+    };
+    let params = PutParams {
+        versioning: Versioning::Enabled,
+        preconditions: Preconditions::Foreign(version),
+        ..put_params(1)
+    };
+    try_put(store, "k", &params, b"f").await.unwrap();
+}
+
+/// Imports `count` versions in order, and returns their IDs, newest first.
+async fn import_versions(store: &Store, count: u8) -> Vec<VersionId> {
+    for number in 1..=count {
+        import(store, foreign_id(number), number.into()).await;
+    }
+    quiesce().await;
+    (1..=count).rev().map(foreign_id).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn foreign_versions_are_listed_in_windows() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
+    let mut ids = import_versions(&store, 60).await;
+    let deleted = ids.remove(30);
+    remove(&store, deleted).await;
+    quiesce().await;
+    let expected = with_latest(&ids);
+    longest_response(&fixture);
+    for page_len in [1, 7] {
+        assert_eq!(list_after(&store, None, page_len).await, expected);
+    }
+    assert_eq!(list_after(&store, Some(deleted), 5).await, expected);
+    let longest = longest_response(&fixture);
+    assert!(longest <= 12, "{longest}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn foreign_version_that_was_created_again_is_listed_once() {
+    for stale in 0..4 {
+        let fixture = Fixture::new(2, 2);
+        let store = fixture.store(1);
+        let mut ids = import_versions(&store, 30).await;
+        fixture.drives[stale].inject_fault(Fault::Offline);
+        let oldest = ids.pop().unwrap();
+        remove(&store, oldest).await;
+        import(&store, oldest, 100).await;
+        ids.insert(0, oldest);
+        quiesce().await;
+        fixture.drives[stale].clear_fault(Fault::Offline);
+        let store = fixture.store(2);
+        let page = VersionsRequest {
+            keys: list_request("k", None, 100),
+            after_version: None,
+        };
+        assert_eq!(store.list_versions(&page).await.unwrap().entries.len(), 30);
+        assert_eq!(list_after(&store, None, 3).await, with_latest(&ids));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn late_version_is_listed_at_its_rank_on_a_later_page() {
     let store = Fixture::new(2, 2).store(1);
@@ -149,6 +223,37 @@ async fn late_version_is_listed_at_its_rank_on_a_later_page() {
     let newer = put_versions(&store, 20).await;
     let expected = with_latest(&[newer, older, vec![late.id]].concat());
     assert_eq!(list_after(&store, None, 3).await, expected);
+}
+
+/// The late version needs the whole history, and the version on two drives needs the leaseholder.
+#[tokio::test(start_paused = true)]
+async fn leaseholder_returns_a_whole_history_in_pages() {
+    let nodes = Nodes::new(2, 2);
+    let (leaseholder, other) = nodes.leaseholder_and_other("k");
+    let mut ids = import_versions(leaseholder, 250).await;
+    ids.splice(0..0, put_versions(leaseholder, 350).await);
+    import(leaseholder, foreign_id(255), 0).await;
+    ids.push(foreign_id(255));
+    quiesce().await;
+    let oldest = header_of(&nodes.fixture.drives[0], foreign_id(1)).await;
+    for drive in nodes.fixture.drives.iter().step_by(2) {
+        let discard = drive.discard(Discard {
+            fence: fence(),
+            record_key: record_key("k"),
+            records: vec![(oldest.created_seq, oldest.seq)],
+            keep: [].into(),
+        });
+        discard.await.unwrap();
+    }
+    let requests = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&requests);
+    nodes.network.set_outcomes(move || {
+        counter.fetch_add(1, Ordering::Relaxed);
+        RequestOutcome::Delivered
+    });
+    assert!(list_after(other, None, 1_000).await == with_latest(&ids));
+    // Three pages for the excerpt that meets the late version, and three for the whole history.
+    assert_eq!(requests.load(Ordering::Relaxed), 6);
 }
 
 /// Leaves the first drive with a null version, far below the one that replaced it on the others.
@@ -359,7 +464,11 @@ async fn check_expiry(rule: Rule) -> usize {
     }]);
     let fixture = Fixture::new(1, 1);
     let (cluster, store) = Cluster::start(&fixture);
-    put(&store, "k", b"null").await;
+    let null = PutParams {
+        now: day(1),
+        ..put_params(4)
+    };
+    try_put(&store, "k", &null, b"null").await.unwrap();
     cluster.enable_lock(None);
     let services = StoreServices {
         bucket_state: Arc::new(cluster.clone()),
@@ -368,7 +477,8 @@ async fn check_expiry(rule: Rule) -> usize {
         ..StoreServices::fixture()
     };
     let store = fixture.store_with(2, services);
-    put_versions(&store, 560).await;
+    import_versions(&store, 100).await;
+    put_versions(&store, 460).await;
     let history = headers(&fixture.drives[0], "k").await;
     let versions: Vec<_> = history.iter().map(lifecycle::Version::from).collect();
     let clock = store.expirer().clock().unwrap();
