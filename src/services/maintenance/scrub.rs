@@ -26,6 +26,9 @@ const SCRUB_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// node restart.
 const AVAILABILITY_TIMEOUT: Duration = Duration::from_secs(3600);
 
+const SKIPPED_DRIVE: &str = "the scrub could not verify all drives; once they are online, run \
+                             `sarsen admin heal -r --scan deep`";
+
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct ScrubCheckpoint {
     /// The number of finished scrubs.
@@ -33,6 +36,9 @@ struct ScrubCheckpoint {
     /// The end of the last scrub, or else when the set was first seen, in Unix seconds.
     finished_secs: Option<u64>,
     unfinished: IndexPosition,
+    /// Whether the unfinished scrub has skipped a drive.
+    #[serde(default)]
+    has_skipped_drive: bool,
 }
 
 /// Runs this node's scrubs.
@@ -169,8 +175,18 @@ impl Job for ScrubJob<'_> {
         self.scrubber.stats.record_scrub_step(&before, &found);
         progress.advance(found.keys - before.keys);
         progress.record_errors(found.unhealed - before.unhealed, UNHEALED_KEY);
+        self.state.has_skipped_drive |= scrub.has_skipped_drive();
         if has_more {
             return Ok(Step::Continue);
+        }
+        let is_complete = !std::mem::take(&mut self.state.has_skipped_drive);
+        if !is_complete {
+            tracing::warn!(
+                pool = self.set >> 16,
+                set = self.set & 0xffff,
+                "{SKIPPED_DRIVE}"
+            );
+            progress.record_errors(1, SKIPPED_DRIVE);
         }
         tracing::info!(
             pool = self.set >> 16,
@@ -180,7 +196,7 @@ impl Job for ScrubJob<'_> {
             lost_versions = found.lost,
             undecidable = found.undecidable,
             unhealed = found.unhealed,
-            complete = found.complete,
+            complete = is_complete,
             "scrub finished"
         );
         self.scrub = None;

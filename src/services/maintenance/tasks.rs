@@ -351,9 +351,15 @@ mod tests {
             ),
             (1, 1)
         );
+        let reports_gap = || {
+            let report = maintenance.runner().report(&|_| None);
+            format!("{report:?}").contains("could not verify all drives")
+        };
+        assert!(!reports_gap());
         drives[0].inject_fault(Fault::Offline);
         sleep_secs(7_300).await;
         assert_eq!(maintenance.stats().scrubs(), 2);
+        assert!(reports_gap());
     }
 
     /// A heal scan, which does not read shards, must not override the scrub's finding.

@@ -15,8 +15,8 @@ pub struct Scrub {
     set: Arc<ErasureSet>,
     pass: KeyPass,
     stats: ScanStats,
-    /// Whether no key or drive has been skipped so far.
-    is_gapless: bool,
+    is_resumed: bool,
+    has_skipped_drive: bool,
 }
 
 impl Scrub {
@@ -24,7 +24,8 @@ impl Scrub {
         let position = position.map(PassPosition::decode).unwrap_or_default();
         Self {
             set: Arc::clone(set),
-            is_gapless: position.visited().is_none(),
+            is_resumed: position.visited().is_some(),
+            has_skipped_drive: false,
             pass: KeyPass::new(set, HealDepth::Shards, position),
             stats: ScanStats::default(),
         }
@@ -33,6 +34,11 @@ impl Scrub {
     /// Returns the statistics since this value was created.
     pub fn stats(&self) -> ScanStats {
         self.stats
+    }
+
+    /// Returns whether a drive was offline or unreadable for some keys since this value was created.
+    pub fn has_skipped_drive(&self) -> bool {
+        self.has_skipped_drive
     }
 
     /// Returns an opaque position from which any node can continue.
@@ -47,7 +53,7 @@ impl Scrub {
             match self.pass.step().await {
                 PassStep::Reading => {}
                 PassStep::BatchRead(batch) => {
-                    self.is_gapless &= batch.fully_scanned.len() == set.len();
+                    self.has_skipped_drive |= batch.fully_scanned.len() < set.len();
                 }
                 PassStep::Healed(results) => {
                     for (key, report) in results {
@@ -61,7 +67,7 @@ impl Scrub {
                     }
                 }
                 PassStep::Finished => {
-                    self.stats.complete = self.is_gapless;
+                    self.stats.complete = !self.is_resumed && !self.has_skipped_drive;
                     return false;
                 }
             }
