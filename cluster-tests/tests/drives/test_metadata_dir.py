@@ -176,6 +176,21 @@ def test_wrong_directories_on_more_nodes_than_the_parity_covers_lose_nothing(mis
 
 
 @pytest.mark.slow
+def test_nodes_that_each_lost_one_subdirectory_do_not_wait_for_each_other():
+    with Lab(3, 4) as lab:
+        directories = [use_metadata_dir(node) for node in lab.nodes]
+        for node in lab.nodes:
+            node.variables.update(PUBLIC_METRICS)
+        stored = fill(lab.start().nodes[0], 10)
+        lab.wait_healed()
+        for node, directory in zip(lab.nodes, directories, strict=True):
+            node.stop()
+            shutil.rmtree(next(directory.iterdir()))
+        lab.start().wait_healed()
+        verify(lab.nodes[0], *stored, "after the rebuilds")
+
+
+@pytest.mark.slow
 def test_directory_that_disappears_takes_the_drives_offline_until_it_returns():
     with Lab(3, 2) as lab:
         node, peer, _ = lab.nodes

@@ -85,6 +85,8 @@ pub(crate) struct Bootstrapper {
     state: Mutex<(BootstrapState, AcceptorStorage)>,
     /// This node's drives, once they are open.
     topology: Mutex<Weak<Topology>>,
+    /// Until then, the drives that have their index, if this node waits to rebuild others.
+    pub(crate) unopened_drives: Vec<DrivePosition>,
 }
 
 /// The outcome of broadcasting a request.
@@ -124,6 +126,7 @@ impl Bootstrapper {
             is_joining: AtomicBool::new(false),
             state: Mutex::new((state, storage)),
             topology: Mutex::default(),
+            unopened_drives: Vec::new(),
         })
     }
 
@@ -269,9 +272,11 @@ impl Bootstrapper {
 
     /// Returns the drives that `caller` could rebuild from.
     fn intact_drives(&self, caller: &Hello) -> Vec<DrivePosition> {
+        if caller.deployment != self.hello().deployment {
+            return Vec::new();
+        }
         let topology = self.topology.lock().upgrade();
-        let topology = topology.filter(|own| caller.deployment == Some(own.deployment.to_bytes()));
-        topology.map_or_else(Vec::new, |topology| topology.intact_drives())
+        topology.map_or_else(|| self.unopened_drives.clone(), |open| open.intact_drives())
     }
 
     fn confirm_join(&self, token: [u8; 32]) -> JoinResponse {
@@ -415,8 +420,8 @@ impl Bootstrapper {
 
     /// Waits until the drives whose index this node has lost can be rebuilt from the others.
     ///
-    /// This node reports no intact drives meanwhile. If a mistake empties the metadata directories
-    /// of more nodes than the parity covers, they all wait and their drives stay unchanged.
+    /// If a mistake empties the metadata directories of more nodes than the parity covers, they all
+    /// wait and their drives stay unchanged.
     pub(crate) async fn wait_for_rebuild_sources(
         &self,
         discovery: &DriveDiscovery,

@@ -515,6 +515,11 @@ async fn new_bootstrapper(
     let deployment = discovery.deployment().or(discovery.recorded_deployment());
     let mut bootstrapper = Bootstrapper::new(node_config, key, secret_key, storage, deployment)?;
     bootstrapper.record_path = discovery.record_path();
+    if discovery.has_lost_metadata() {
+        bootstrapper
+            .unopened_drives
+            .extend(&discovery.intact_metadata);
+    }
     Ok(bootstrapper)
 }
 
@@ -541,7 +546,9 @@ async fn join_or_bootstrap(
     );
     let local = discovery.deployment();
     if discovery.has_lost_metadata() {
-        tracing::warn!("the metadata directory is empty; waiting for intact nodes to rebuild from");
+        tracing::warn!(
+            "the metadata directory is empty or incomplete; checking the other nodes' drives"
+        );
         bootstrapper.wait_for_rebuild_sources(&discovery).await?;
     }
     let (mut discovery, stored) = load_local_decision(discovery).await?;
@@ -595,7 +602,7 @@ async fn load_local_decision(
     let Some(deployment) = discovery.deployment() else {
         return Ok((discovery, None));
     };
-    if discovery.has_lost_metadata() {
+    if discovery.has_lost_metadata() && discovery.intact_metadata.is_empty() {
         // The node CA is lost too.
         return Ok((discovery, None));
     }

@@ -236,6 +236,8 @@ pub struct DriveDiscovery {
     metadata_dir: Option<MetadataDir>,
     /// The drives whose index the metadata directory lacks. Opening them starts their rebuild.
     lost_metadata: BTreeSet<DrivePosition>,
+    /// The drives whose index was found, if the node has a metadata directory.
+    pub(crate) intact_metadata: BTreeSet<DrivePosition>,
 }
 
 /// Inspects all drive directories of a node without writing. Blocks, with a timeout for hung
@@ -292,6 +294,7 @@ pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, Disc
         limits,
         metadata_dir: None,
         lost_metadata: BTreeSet::new(),
+        intact_metadata: BTreeSet::new(),
     };
     discovery.check_metadata_dir(config.metadata_dir.as_deref())?;
     Ok(discovery)

@@ -159,10 +159,7 @@ impl EngineState {
         if let Some(recorded) = &mut *external.recorded.lock()
             && recorded.position != position
         {
-            let write = MetaWrite {
-                key: Bytes::from_static(POSITION_KEY),
-                value: Some(Bytes::copy_from_slice(&position.to_le_bytes())),
-            };
+            let write = position_write(position);
             let (reply_tx, reply_rx) = oneshot::channel();
             self.queue.push(Job::Meta(vec![write], reply_tx));
             *recorded = RecordedPosition {
@@ -170,6 +167,13 @@ impl EngineState {
                 _reply: Some(reply_rx),
             };
         }
+    }
+}
+
+fn position_write(position: u64) -> MetaWrite {
+    MetaWrite {
+        key: Bytes::from_static(POSITION_KEY),
+        value: Some(Bytes::copy_from_slice(&position.to_le_bytes())),
     }
 }
 
@@ -182,23 +186,38 @@ pub(super) fn missing_index_error(path: &Path) -> Error {
     )))
 }
 
-/// Marks a newly opened drive as rebuilding if its KV engine is new, damaged or outdated, so that
-/// its Raft records are not trusted. Must precede any use of the metadata KV.
+/// Returns the position of the KV engine that the drive has recorded, or `None` if it is unreadable.
+fn recorded_position(shared: &EngineState) -> Result<Option<u64>, Error> {
+    let decode = |value: &Bytes| Some(u64::from_le_bytes(*value.first_chunk()?));
+    match shared.read_meta(POSITION_KEY) {
+        Ok(found) => Ok(found.first().map_or(Some(0), |(_, value)| decode(value))),
+        Err(Error::Corrupt(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Fails if the KV engine is intact but behind, as in an old copy of the metadata directory. Must
+/// precede the first flush, whose run the current directory would lack.
+pub(super) fn check_current(shared: &EngineState) -> Result<(), Error> {
+    let Some(external) = shared.external.as_ref() else {
+        return Ok(());
+    };
+    let position = external.kv.shared.position.load(Ordering::Acquire);
+    if !external.is_replacement() && Some(position) < recorded_position(shared)? {
+        return Err(missing_index_error(&external.runs));
+    }
+    Ok(())
+}
+
+/// Marks a newly opened drive as rebuilding if its KV engine is new or damaged, so that its Raft
+/// records are not trusted. Must precede any use of the metadata KV.
 pub(super) fn verify(shared: &EngineState) -> Result<(), Error> {
     let Some(external) = &shared.external else {
         return Ok(());
     };
     let kv = &external.kv;
-    let decode = |value: &Bytes| Some(u64::from_le_bytes(*value.first_chunk()?));
-    let recorded = match shared.read_meta(POSITION_KEY) {
-        Ok(found) => found.first().map_or(Some(0), |(_, value)| decode(value)),
-        Err(Error::Corrupt(_)) => None,
-        Err(error) => return Err(error),
-    };
-    let position = recorded.unwrap_or(u64::MAX);
-    if kv.shared.position.load(Ordering::Acquire) < position
-        || kv.rebuild_state() == RebuildState::Rebuilding
-    {
+    let mut position = recorded_position(shared)?;
+    if position.is_none() || external.is_replacement() {
         tracing::error!(
             "the metadata directory has lost writes; the drive is excluded from the read quorum \
              until it is rebuilt"
@@ -211,12 +230,17 @@ pub(super) fn verify(shared: &EngineState) -> Result<(), Error> {
             Job::SetRebuildState(RebuildState::Rebuilding, reply_tx)
         })?;
         kv.record_admission();
+        // The engine starts again at a lower position, which must not look like an old copy.
+        position = Some(0);
+        run_job(shared, |reply_tx| {
+            Job::Meta(vec![position_write(0)], reply_tx)
+        })?;
         run_job(&kv.shared, |reply_tx| {
             Job::SetRebuildState(RebuildState::InSync, reply_tx)
         })?;
     }
     *external.recorded.lock() = Some(RecordedPosition {
-        position,
+        position: position.unwrap_or(0),
         _reply: None,
     });
     if shared.health.check_write().is_ok()

@@ -258,25 +258,36 @@ fn outdated_runs_are_refused_until_their_subdirectory_is_removed() {
     assert_eq!(fixture.open_to_rebuild().status(), Status::Rebuilding);
 }
 
+/// Writes to the KV engine, and crashes once the drive has recorded its position.
+fn advance_kv(fixture: &Fixture) {
+    let drive = fixture.open();
+    let recorded = || drive.shared.read_meta(b"drive/kv-position").unwrap();
+    let before = recorded();
+    write_vote(&drive, 1).unwrap();
+    wait_until(|| recorded() != before);
+    drive.abandon();
+}
+
 #[test]
-fn outdated_or_damaged_kv_forces_one_rebuild() {
-    type Damage = fn(&Path, &Path);
-    let cases: [Damage; 3] = [
-        |kv, old| replace_tree(kv, old),
-        |kv, _| fs::remove_dir_all(kv.join("index")).unwrap(),
-        |kv, _| fs::remove_dir_all(kv.join("index/log")).unwrap(),
-    ];
-    for damage in cases {
+fn outdated_copy_with_all_runs_is_refused_until_the_current_directory_returns() {
+    let fixture = Fixture::populated();
+    let (old, current) = (TempDir::new(), TempDir::new());
+    copy_tree(fixture.ssd.path(), old.path());
+    advance_kv(&fixture);
+    copy_tree(fixture.ssd.path(), current.path());
+    replace_tree(fixture.ssd.path(), old.path());
+    let error = open_with(fixture.drive.path(), Some(fixture.ssd.path()), true).err();
+    assert!(error.is_some_and(|error| error.to_string().contains("missing or outdated")));
+    replace_tree(fixture.ssd.path(), current.path());
+    assert_intact(&fixture.open());
+}
+
+#[test]
+fn damaged_kv_forces_one_rebuild() {
+    for lost in ["kv/index", "kv/index/log"] {
         let fixture = Fixture::populated();
-        let old = TempDir::new();
-        copy_tree(&fixture.external("kv"), old.path());
-        let drive = fixture.open();
-        let recorded = || drive.shared.read_meta(b"drive/kv-position").unwrap();
-        let before = recorded();
-        write_vote(&drive, 2).unwrap();
-        wait_until(|| recorded() != before);
-        drive.abandon();
-        damage(&fixture.external("kv"), old.path());
+        advance_kv(&fixture);
+        fs::remove_dir_all(fixture.external(lost)).unwrap();
         fixture.open().abandon();
 
         let drive = fixture.open();

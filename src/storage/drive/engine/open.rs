@@ -14,7 +14,7 @@ use super::batch::{Batch, HEADER_LEN};
 use super::checkpoint::{Checkpointer, run_path, runs_directory, sync_directory};
 use super::committer::{CommitterInit, PruneQueue};
 use super::entry::{self, Entry, RebuildState};
-use super::external::{ExternalMetadata, missing_index_error};
+use super::external::{ExternalMetadata, check_current, missing_index_error};
 use super::health::Health;
 use super::index_value;
 use super::keys;
@@ -180,6 +180,7 @@ pub(super) fn open(
         runs: opened_runs,
     };
     let shared = Arc::new(state.build_shared(expected, options, files, end));
+    check_current(&shared)?;
     shared.discard_summaries_if_log_lost(&manifest);
     let is_damaged = damage.is_some();
     shared.tasks.with_state(|tasks| tasks.damaged = is_damaged);

@@ -176,12 +176,15 @@ impl DriveDiscovery {
         }
         dir.may_rebuild = (self.sets.iter()).all(|set| is_readable_without(set, self.node_id));
         contents.check(path, dir.may_rebuild)?;
-        if dir.may_rebuild {
+        let with_state = |states: &[MetadataState]| {
             let drives = self.deployment_drives().into_iter().zip(&contents.drives);
-            let lost = drives.filter(|(_, (_, state))| *state == MetadataState::Lost);
-            self.lost_metadata = lost
-                .map(|((_, drive), _)| (&drive.identity).into())
-                .collect();
+            let matching = drives.filter(|(_, (_, state))| states.contains(state));
+            BTreeSet::from_iter(matching.map(|((_, drive), _)| (&drive.identity).into()))
+        };
+        let lost = with_state(&[MetadataState::Lost]);
+        self.intact_metadata = with_state(&[MetadataState::Present, MetadataState::OnDrive]);
+        if dir.may_rebuild {
+            self.lost_metadata = lost;
         }
         // A subdirectory that disappears after this check has not been checked against the peers.
         dir.may_rebuild = self.has_lost_metadata();
@@ -200,9 +203,7 @@ impl DriveDiscovery {
         &self,
         remote: &BTreeSet<DrivePosition>,
     ) -> Option<SourceShortage> {
-        let local = self.deployment_drives().into_iter();
-        let local = local.map(|(_, drive)| DrivePosition::from(&drive.identity));
-        let intact = local.chain(remote.iter().copied()).collect();
+        let intact = &self.intact_metadata | remote;
         find_shortage(&self.sets, &self.lost_metadata, &intact)
     }
 }
