@@ -73,6 +73,13 @@ id! {
     DataId
 }
 
+/// Returns the data ID of the versions that result from the multipart upload with this ID.
+impl From<crate::SequenceNumber> for DataId {
+    fn from(upload: crate::SequenceNumber) -> Self {
+        Self::from_bytes(upload.to_bytes())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -85,7 +85,8 @@ pub struct RecordHeader {
     pub class: StorageClass,
     /// Where the shards are stored.
     pub location: DataLocation,
-    /// The write attempt that produced the data. Part of every frame's identity.
+    /// The write attempt that produced the data. Part of every frame's identity. For
+    /// [`DataLocation::Parts`] it is the upload ID, because each part has its own.
     pub data_id: DataId,
     /// The acknowledgements that commit this record, if it has shards.
     pub write_set: WriteSet,

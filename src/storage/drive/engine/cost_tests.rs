@@ -166,6 +166,7 @@ fn files_in_a_long_history_stay_until_their_last_record_is_removed() {
         let mut next = version("k", sequence);
         let record = Arc::make_mut(&mut next.record);
         record.header.location = location;
+        record.header.data_id = data(file);
         record.files = Arc::new([data(file)]);
         next.inline = None;
         next

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use types::{DataLocation, RecordHeader, SequenceNumber, VersionId};
+use types::{DataId, DataLocation, RecordHeader, SequenceNumber, VersionId};
 
 use super::index_value::IndexValue;
 use super::search::Search;
@@ -10,7 +10,6 @@ use super::tree::Tree;
 use crate::api::{Discard, Error};
 use crate::index::{ReadMode, RunKeys};
 use crate::record_key::RecordKey;
-use crate::window::Window;
 
 /// A key with up to this many records is always read whole, which costs about one index block.
 const SHORT_HISTORY_RECORDS: usize = 64;
@@ -32,8 +31,8 @@ enum Versions {
     Ids(Vec<VersionId>),
     /// The versions that have a record in this closed range of `created_seq`.
     Created(SequenceNumber, SequenceNumber),
-    /// The records that were created from this sequence number on. They are only read.
-    Since(SequenceNumber),
+    /// The multipart records that result from this upload. They are only read.
+    Upload(DataId),
 }
 
 /// The result of [`RecordScope::load`].
@@ -99,11 +98,11 @@ impl RecordScope {
     }
 
     /// Returns the scope of the object versions that can refer to the files of an upload or part, or
-    /// `None` for an object. They were all created after the upload.
+    /// `None` for an object.
     pub(super) fn of_completions(record_key: &RecordKey) -> Option<Self> {
         Some(Self {
             record_key: Arc::new(record_key.object_of_upload()?),
-            versions: Versions::Since(record_key.upload_id()?),
+            versions: Versions::Upload(record_key.upload_id()?.into()),
         })
     }
 
@@ -170,7 +169,11 @@ impl RecordScope {
             Versions::Id(id) => Search::versions(&[id]),
             Versions::Ids(ref ids) => Search::versions(ids),
             Versions::Created(oldest, newest) => Search::created(oldest..=newest),
-            Versions::Since(oldest) => Search::created(oldest..=Window::whole().newest),
+            Versions::Upload(upload) => {
+                let mut search = Search::default();
+                search.add_upload(upload);
+                search
+            }
         };
         values = collect(&versions)?;
         if let Versions::Created(..) = self.versions {
@@ -184,13 +187,14 @@ impl RecordScope {
             // Pruning keeps the newest record.
             Versions::Native(_) | Versions::Id(_) | Versions::Ids(_) => in_scope.len() > 1,
             Versions::Created(..) => true,
-            Versions::Since(_) => false,
+            Versions::Upload(_) => false,
         };
         let mut loaded = versions.clone();
         if !may_remove {
             versions = Search::default();
         } else if in_scope.iter().any(may_share_files) {
-            loaded.add_multipart();
+            let multipart = in_scope.iter().filter(|header| may_share_files(header));
+            multipart.for_each(|header| loaded.add_upload(header.data_id));
             values = collect(&loaded)?;
         }
         let extent = Extent::Part { loaded, versions };

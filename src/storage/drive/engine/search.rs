@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use types::{DataLocation, RecordHeader, SequenceNumber, VersionId};
+use types::{DataId, DataLocation, RecordHeader, SequenceNumber, VersionId};
 
 use super::index_value::{IndexValue, decode_value};
 use super::tree::{MALFORMED_VALUE, Tree, encode_descending, is_record_of};
@@ -14,7 +14,7 @@ use crate::index::{BlockQuery, MergeIter, ReadMode, RunKeys, Tag};
 const NULL: Tag = class_tag(1);
 const FOREIGN_ID_CLASS: u8 = 2;
 const LATE: Tag = class_tag(3);
-const MULTIPART: Tag = class_tag(4);
+const UPLOAD_CLASS: u8 = 4;
 /// Part of every search, so that it reports a malformed record.
 const MALFORMED: Tag = class_tag(5);
 
@@ -33,11 +33,19 @@ fn version_tag(version: VersionId) -> Tag {
     }
 }
 
+/// Returns the tag of the multipart versions that result from one upload.
+fn upload_tag(upload: DataId) -> Tag {
+    Tag {
+        class: UPLOAD_CLASS,
+        id: upload.to_bytes(),
+    }
+}
+
 fn header_tags(header: &RecordHeader) -> [Option<Tag>; 3] {
     [
         (!header.has_native_id()).then(|| version_tag(header.version)),
         header.is_late().then_some(LATE),
-        (header.location == DataLocation::Parts).then_some(MULTIPART),
+        (header.location == DataLocation::Parts).then(|| upload_tag(header.data_id)),
     ]
 }
 
@@ -92,9 +100,9 @@ impl Search {
         self.add_tag(version_tag(version));
     }
 
-    /// Also matches all records of multipart objects.
-    pub(super) fn add_multipart(&mut self) {
-        self.add_tag(MULTIPART);
+    /// Also matches the multipart records that have this upload as their data ID.
+    pub(super) fn add_upload(&mut self, upload: DataId) {
+        self.add_tag(upload_tag(upload));
     }
 
     fn add_tag(&mut self, tag: Tag) {

@@ -200,7 +200,10 @@ impl ErasureSet {
             rotation: loc.rotation(geometry),
             class: change.class,
             location: data_location,
-            data_id: extent.map_or(DataId::from_bytes([0; 16]), |extent| extent.data),
+            data_id: match (data_location, change.metadata.upload) {
+                (DataLocation::Parts, Some(upload)) => upload.into(),
+                _ => extent.map_or(DataId::from_bytes([0; 16]), |extent| extent.data),
+            },
             write_set: WriteSet::Any,
             foreign: None,
         }

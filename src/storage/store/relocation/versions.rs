@@ -213,7 +213,6 @@ impl KeyRelocation {
             seq: SequenceNumber::ZERO,
             geometry,
             rotation: loc.rotation(geometry),
-            data_id: first.map_or(header.data_id, |extent| extent.data),
             ..*header
         };
         let all = DriveMask::all(self.target.len());
