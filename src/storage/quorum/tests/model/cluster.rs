@@ -12,7 +12,7 @@ impl Model {
     pub(crate) fn cluster_steps(&self, state: &State, out: &mut Successors) {
         self.grant(state, out);
         self.apply_membership(state, out);
-        for drive in 0..self.drives() {
+        for drive in state.members_of(state.cluster_state.row) {
             match state.drives[drive].mode {
                 Mode::Voting => {
                     self.replace(state, drive, out);
@@ -20,6 +20,7 @@ impl Model {
                 }
                 Mode::Blank => self.admit(state, drive, out),
                 Mode::Rebuilding => self.rebuild(state, drive, out),
+                Mode::Spare | Mode::Learner | Mode::Failed => {}
             }
         }
     }
@@ -38,11 +39,13 @@ impl Model {
                     // 4).
                     let mut next = next.clone();
                     next.nodes[node_index].pending_grant = index;
+                    next.nodes[node_index].pending_row = state.cluster_state.row;
                     out.push((Step::Renew { node: node_index }, next));
                 }
                 next.nodes[node_index] = Node {
                     grant: index,
                     fence: index,
+                    row: state.cluster_state.row,
                     ..Node::default()
                 };
                 if self.config.has(Mutant::KeepDecision) && before.phase == Phase::Ready {
@@ -77,6 +80,7 @@ impl Model {
             state.nodes[node_index] = Node {
                 grant: index,
                 fence: index,
+                row: state.nodes[node_index].pending_row,
                 ..Node::default()
             };
             self.take_over(state, node_index);
@@ -100,6 +104,7 @@ impl Model {
             let mut next = state.clone();
             let node = &mut next.nodes[node_index];
             node.fence = state.cluster_state.membership;
+            node.row = state.cluster_state.row;
             let record = node.in_flight;
             let acks = node.acks;
             if record.is_some() {
@@ -115,9 +120,9 @@ impl Model {
     }
 
     fn replace(&self, state: &State, drive: usize, out: &mut Successors) {
-        let healthy = state.drives[..self.drives()]
-            .iter()
-            .all(|drive| drive.mode == Mode::Voting);
+        // A replacement that overlaps a move is modelled only if it comes first.
+        let healthy = state.cluster_state.moves == 0
+            && (state.members_of(0)).all(|drive| state.drives[drive].mode == Mode::Voting);
         if state.cluster_state.wiped < self.config.wipes && healthy {
             let mut next = state.clone();
             next.cluster_state.wiped += 1;
@@ -137,6 +142,7 @@ impl Model {
             };
             next.drives[drive] = Drive {
                 mode,
+                rows: 1,
                 records,
                 ..Drive::default()
             };
@@ -180,7 +186,7 @@ impl Model {
     /// these responses and the drive's own records decide the key.
     fn rebuild(&self, state: &State, drive: usize, out: &mut Successors) {
         let membership = state.cluster_state.membership;
-        for from in 0..self.drives() {
+        for from in state.members_of(state.cluster_state.row) {
             if state.drives[from].mode != Mode::Voting {
                 continue;
             }

@@ -106,6 +106,28 @@ pub(crate) enum Mutant {
     ReencodeWithOldSeq,
     /// Version histories: records do not name their predecessor.
     NoPredecessor,
+    /// Counterexample 19: a drive is admitted although the old row is not sealed.
+    NoSeal,
+    /// Counterexample 19: R sealed drives count as a seal.
+    SealReadQuorum,
+    /// Counterexample 19: drives do not check the membership index of a read.
+    ReadAnyRow,
+    /// Counterexample 20: a drive that has released the slot reports its keys as absent.
+    ReleasedDriveVotes,
+    /// Counterexample 21: leaseholders send their commits to a learner too.
+    LearnerTakesCommits,
+    /// Counterexample 22: the source of a move keeps collecting tombstones.
+    SourceDiscards,
+    /// Counterexample 22: a drive regains a slot with its old records.
+    KeepReleasedData,
+    /// Counterexample 23: the target votes after copying a source that is not sealed.
+    CopyUnsealedSource,
+    /// Counterexample 24: the source drops its records before the target votes.
+    ReleaseEarly,
+    /// Counterexample 25: the target votes only after a rebuild from a read quorum.
+    AlwaysRebuild,
+    /// Counterexample 25: a position is vacated while another is being rebuilt.
+    VacateAnyTime,
 }
 
 /// The workload, faults and protocol features of one run.
@@ -138,6 +160,13 @@ pub(crate) struct Config {
     pub(crate) versioned: bool,
     /// Drives per node. If not 0, every state must survive the loss of any group of that size.
     pub(crate) node_drives: usize,
+    /// How many times a position moves to the spare drive, whose source then becomes the spare.
+    pub(crate) moves: u8,
+    /// How many drives fail permanently. Needs moves.
+    pub(crate) failures: u8,
+    /// The names of the first steps, separated by spaces. They lead a search to states that are too
+    /// deep to reach otherwise.
+    pub(crate) prefix: &'static str,
     pub(crate) mutant: Option<Mutant>,
 }
 
@@ -157,6 +186,9 @@ impl Config {
         blind_puts: false,
         versioned: false,
         node_drives: 0,
+        moves: 0,
+        failures: 0,
+        prefix: "",
         mutant: None,
     };
 

@@ -2,7 +2,7 @@
 
 use crate::config::{Config, Mutant};
 use crate::record::{Record, Records, pack_records, present};
-use crate::state::{Drive, Message, MessageKind};
+use crate::state::{Drive, Message, MessageKind, Role};
 
 /// Whether a drive accepted a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,6 +42,9 @@ impl Drive {
                 self.floor = self.floor.max(record.epoch());
                 self.mark_committed(|stored| stored.epoch() < record.epoch(), config);
             }
+            // The target may already have what a tombstone hides (rule 12).
+            MessageKind::Discard
+                if self.role == Role::Source && !config.has(Mutant::SourceDiscards) => {}
             MessageKind::Discard => {
                 let is_discarded = |stored: Record| {
                     stored.same_as(record)
@@ -88,7 +91,7 @@ impl Drive {
     }
 
     /// Marks the matching records as committed, and drops those that the newest one supersedes.
-    fn mark_committed(&mut self, covered: impl Fn(Record) -> bool, config: &Config) {
+    pub(crate) fn mark_committed(&mut self, covered: impl Fn(Record) -> bool, config: &Config) {
         for record in &mut self.records {
             if record.is_some() && covered(*record) {
                 *record = record.with_mark(true);

@@ -93,9 +93,8 @@ impl Model {
     fn continue_recovery(&self, state: &State, node_index: usize, out: &mut Successors) {
         let node = &state.nodes[node_index];
         let unfenced = self.config.has(Mutant::FenceThenRead);
-        for drive in 0..self.drives() {
-            let drive_state = &state.drives[drive];
-            if node.responses.received & 1 << drive != 0 || drive_state.mode == Mode::Blank {
+        for drive in state.members_of(node.row) {
+            if node.responses.received & 1 << drive != 0 || !state.drives[drive].responds() {
                 continue;
             }
             let mut next = state.clone();
@@ -220,6 +219,7 @@ impl Model {
         }
         let node = &state.nodes[node_index];
         let mut responses = node.responses;
+        let recipients = state.recipients(node_index);
         let message = |kind, records: Records, remaining| Message {
             kind,
             node: u8::try_from(node_index).expect("two nodes"),
@@ -238,7 +238,7 @@ impl Model {
         let clean = healthy && history.void.is_empty() || self.config.has(Mutant::RaiseFloorEarly);
         if clean && self.config.commit_marks {
             let floor = pack_records(vec![Record::new(node.grant << 4, 0, 0)]);
-            next.send(message(MessageKind::Floor, floor, self.all_drives()));
+            next.send(message(MessageKind::Floor, floor, recipients));
         }
         if self.config.has(Mutant::CollectOnQuorum) {
             let any = responses.received.trailing_zeros() as usize;
@@ -269,14 +269,14 @@ impl Model {
             next.send(message(
                 MessageKind::Discard,
                 to_records(&batch),
-                self.all_drives(),
+                recipients,
             ));
         }
         if self.config.has(Mutant::DiscardWithoutAllVotes) {
             responses.received = self.all_drives();
         }
         for discard in discardable_records(&self.to_votes(&responses), history) {
-            let remaining = 1 << discard.drive_index;
+            let remaining = 1 << self.drives_by_position(&responses)[discard.drive_index];
             next.send(message(
                 MessageKind::Discard,
                 to_records(&discard.records),
@@ -294,6 +294,7 @@ impl Model {
         mut send: impl FnMut(Record, u8),
     ) -> bool {
         let votes = self.to_votes(responses);
+        let drives = self.drives_by_position(responses);
         let mut healthy = votes.voters().len() == self.drives();
         for version in &history.versions {
             let record = Record::from_header(&version.header, false);
@@ -306,7 +307,8 @@ impl Model {
                 }
                 _ => ShardHealth::Bad,
             };
-            let mut shards: Vec<ShardHealth> = (0..self.drives()).map(shard).collect();
+            let mut shards: Vec<ShardHealth> =
+                drives[..self.drives()].iter().copied().map(shard).collect();
             if version.header.kind != HeaderKind::Object {
                 shards.clear();
             }
@@ -317,7 +319,7 @@ impl Model {
                     record,
                     targets
                         .iter()
-                        .fold(0, |mask, drive_index| mask | 1 << drive_index),
+                        .fold(0, |mask, position| mask | 1 << drives[position]),
                 );
             }
         }
@@ -325,6 +327,14 @@ impl Model {
     }
 
     pub(crate) fn send_commit(&self, state: &mut State, node_index: usize, record: Record) {
+        let mut remaining = state.recipients(node_index);
+        if self.config.has(Mutant::LearnerTakesCommits) {
+            let learner = state
+                .drives
+                .iter()
+                .position(|drive| drive.mode == Mode::Learner);
+            remaining |= learner.map_or(0, |drive| 1 << drive);
+        }
         let node = &mut state.nodes[node_index];
         node.in_flight = record;
         node.acks = 0;
@@ -336,7 +346,7 @@ impl Model {
             fence,
             record,
             extra_records: Default::default(),
-            remaining: self.all_drives(),
+            remaining,
         };
         state.send(message);
         if self.config.has(Mutant::MarkEarly) {
@@ -411,8 +421,10 @@ impl Model {
                 current.created_seq()
             };
             let record = Record::new(node.grant << 4 | (node.sequence + 1), prev, op);
-            let healthy = state.drives[..self.drives()].iter();
-            let healthy = healthy.filter(|drive| drive.mode != Mode::Blank).count();
+            let healthy = state.members_of(node.row);
+            let healthy = healthy
+                .filter(|drive| state.drives[*drive].responds())
+                .count();
             if node.sequence < Node::SEQUENCE_MAX && can_start_commit(healthy, &self.header(record))
             {
                 out.push((
@@ -504,8 +516,11 @@ impl Model {
 
     pub(crate) fn delivery_steps(&self, state: &State, out: &mut Successors) {
         for (message, sent) in state.messages.iter().enumerate() {
-            for drive in 0..self.drives() {
-                if sent.remaining & 1 << drive == 0 || state.drives[drive].mode == Mode::Blank {
+            for drive in 0..self.all_drive_count() {
+                let accepts = state.drives[drive].responds()
+                    || state.drives[drive].mode == Mode::Learner
+                        && self.config.has(Mutant::LearnerTakesCommits);
+                if sent.remaining & 1 << drive == 0 || !accepts {
                     continue;
                 }
                 if sent.kind == MessageKind::Commit
@@ -539,23 +554,17 @@ impl Model {
 
     fn on_ack(&self, state: &mut State, sent: &Message, drive: usize) {
         let node_index = usize::from(sent.node);
+        let is_member = state.recipients(node_index) & 1 << drive != 0;
         let node = &mut state.nodes[node_index];
-        let waits = matches!(node.phase, Phase::Recommitting | Phase::Ready);
+        let waits = is_member && matches!(node.phase, Phase::Recommitting | Phase::Ready);
         if !waits || node.fence != sent.fence || !node.in_flight.same_as(sent.record) {
             return;
         }
         node.acks |= 1 << drive;
+        // Positions are interchangeable.
+        let acks = node.acks.count_ones() as usize + usize::from(self.config.has(Mutant::AckEarly));
         let mut tally = CommitTally::new(&self.header(sent.record), self.drives());
-        (0..self.drives())
-            .filter(|drive| node.acks & 1 << drive != 0)
-            .for_each(|drive| tally.add_ack(drive));
-        if self.config.has(Mutant::AckEarly) {
-            tally.add_ack(
-                (0..self.drives())
-                    .find(|drive| node.acks & 1 << drive == 0)
-                    .unwrap_or(0),
-            );
-        }
+        (0..acks.min(self.drives())).for_each(|position| tally.add_ack(position));
         if tally.status() == TallyStatus::Committed {
             self.on_committed(state, node_index);
         }
@@ -563,6 +572,7 @@ impl Model {
 
     /// Handles a commit reaching its write quorum.
     fn on_committed(&self, state: &mut State, node_index: usize) {
+        let remaining = state.recipients(node_index);
         let node = &mut state.nodes[node_index];
         let record = node.in_flight;
         let recommitted = node.phase == Phase::Recommitting;
@@ -587,7 +597,7 @@ impl Model {
             fence,
             record,
             extra_records: Default::default(),
-            remaining: self.all_drives(),
+            remaining,
         };
         if self.config.commit_marks {
             if record.epoch() != state.nodes[node_index].grant {

@@ -2,8 +2,9 @@
 //!
 //! The model has one key on one erasure set, two processes that compete for its lease, and
 //! concurrent clients. It includes delayed, lost and reordered messages, heal, tombstone
-//! collection, re-encoding, and replacing a drive with an empty or restored one. All decisions come
-//! from the `quorum` crate; only the drives and the network are modelled here.
+//! collection, re-encoding, replacing a drive with an empty or restored one, and moving a position
+//! to another drive. All decisions come from the `quorum` crate; only the drives and the network
+//! are modelled here.
 //!
 //! An offline drive is modelled as message delay. A fenced request whose response is lost needs no
 //! transition of its own: it is equivalent to losing the messages that the drive would then reject.
@@ -19,6 +20,8 @@ mod drive;
 mod leaseholder;
 mod linearizability;
 mod model;
+mod move_tests;
+mod moves;
 mod node_loss;
 mod reader;
 mod record;
@@ -63,6 +66,7 @@ pub(crate) fn print_report(config: &Config, method: &str, report: &Report, start
         programs,
         epochs,
         wipes,
+        moves,
         ..
     } = config;
     let mutant = config
@@ -70,7 +74,7 @@ pub(crate) fn print_report(config: &Config, method: &str, report: &Report, start
         .map(|mutant| format!(" with mutant {mutant:?}"))
         .unwrap_or_default();
     println!(
-        "{data}+{parity} {programs:?}, {epochs} epochs, {wipes} replaced{mutant}: {} states {method}, {outcome}, {:.1} s",
+        "{data}+{parity} {programs:?}, {epochs} epochs, {wipes} replaced, {moves} moved{mutant}: {} states {method}, {outcome}, {:.1} s",
         report.states,
         start.elapsed().as_secs_f64()
     );

@@ -9,7 +9,7 @@ use types::{Geometry, RecordHeader, RecordKind as HeaderKind};
 use crate::config::{Config, Mutant, Operation};
 use crate::linearizability::{OpResult, Semantics};
 use crate::record::{Record, Records, pack_records, present};
-use crate::state::{Drive, Mode, Phase, Progress, Responses, State};
+use crate::state::{DRIVES, Drive, Mode, Phase, Progress, Responses, State};
 
 /// The label of a state transition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +37,14 @@ pub(crate) enum Step {
     Read { op: usize, drive: usize },
     ReadAndReturn { op: usize, drive: usize },
     RereadAndReturn { op: usize, drive: usize },
+    Fail { drive: usize },
+    StartMove { source: usize, target: usize },
+    CopyToTarget,
+    Vacate,
+    Seal { drive: usize },
+    AdmitTarget,
+    CopyDone,
+    Release,
 }
 
 impl Step {
@@ -85,6 +93,12 @@ impl Model {
         }
     }
 
+    /// Returns the number of drives, including the spare one that moves need.
+    pub(crate) fn all_drive_count(&self) -> usize {
+        self.drives() + usize::from(self.config.moves > 0)
+    }
+
+    /// Returns the number of positions in the row.
     pub(crate) fn drives(&self) -> usize {
         self.geometry.drives()
     }
@@ -98,9 +112,9 @@ impl Model {
     pub(crate) fn initial_state(&self) -> State {
         let mut state = State {
             drives: [Drive {
-                fence: 1,
+                mode: Mode::Spare,
                 ..Drive::default()
-            }; 4],
+            }; DRIVES],
             rebuild: Responses::default(),
             nodes: Default::default(),
             readers: Default::default(),
@@ -111,6 +125,11 @@ impl Model {
             linearizations: vec![Default::default()],
             acked: Record::NONE,
         };
+        state.drives[..self.drives()].fill(Drive {
+            fence: 1,
+            rows: 1,
+            ..Drive::default()
+        });
         state.cluster_state.index = 1;
         state.cluster_state.grants = 1;
         let node = &mut state.nodes[0];
@@ -139,7 +158,14 @@ impl Model {
         self.reader_steps(state, out);
         self.leaseholder_steps(state, out);
         self.cluster_steps(state, out);
+        self.move_steps(state, out);
         self.delivery_steps(state, out);
+    }
+
+    /// Returns whether the configured prefix allows `step` after `depth` others.
+    pub(crate) fn allows(&self, step: Step, depth: usize) -> bool {
+        let expected = self.config.prefix.split_whitespace().nth(depth);
+        expected.is_none_or(|name| format!("{step:?}").split(' ').next() == Some(name))
     }
 
     /// Returns the canonical representative of the states equivalent to `state`.
@@ -148,7 +174,7 @@ impl Model {
         let breaks_fencing = [Mutant::EmptyVotes, Mutant::FencesFromPeers, Mutant::NoFence]
             .into_iter()
             .any(|mutant| config.has(mutant));
-        state.canonical(self.drives(), config.wipes == 0 && !breaks_fencing)
+        state.canonical(self.all_drive_count(), config.wipes == 0 && !breaks_fencing)
     }
 
     pub(crate) fn header(&self, record: Record) -> RecordHeader {
@@ -239,18 +265,28 @@ impl Model {
             .collect()
     }
 
+    /// Returns the drive at each position of a read. Positions are interchangeable, so a row that
+    /// can change lists the responding drives first.
+    pub(crate) fn drives_by_position(&self, responses: &Responses) -> [usize; DRIVES] {
+        let mut drives = std::array::from_fn(|drive| drive);
+        if self.config.moves > 0 {
+            drives.sort_by_key(|drive| responses.received & 1 << drive == 0);
+        }
+        drives
+    }
+
     /// Converts the model's responses into the input of the `quorum` functions.
     pub(crate) fn to_votes(&self, responses: &Responses) -> QuorumResponses {
         let mut votes = QuorumResponses::new(self.drives());
-        for drive in 0..self.drives() {
-            let records = self.replicas(&responses.records[drive]);
+        for (position, drive) in self.drives_by_position(responses).into_iter().enumerate() {
             if responses.received & 1 << drive == 0 {
                 continue;
             }
+            let records = self.replicas(&responses.records[drive]);
             if responses.rebuilding & 1 << drive != 0 && !self.config.has(Mutant::RebuildingVotes) {
-                votes.add_rebuilding(drive, records);
+                votes.add_rebuilding(position, records);
             } else {
-                votes.add_vote(drive, records);
+                votes.add_vote(position, records);
             }
         }
         votes
@@ -355,6 +391,8 @@ impl Model {
 
     /// Returns whether an acknowledged write is lost: neither its record nor a newer one has enough
     /// shards. Checked only for unversioned keys that have not been deleted.
+    ///
+    /// Until a drive is lost, moves must also preserve the shard that lets a write survive that.
     pub(crate) fn has_lost_write(&self, state: &State) -> bool {
         if !state.acked.is_some() || self.config.versioned {
             return false;
@@ -366,11 +404,20 @@ impl Model {
         {
             return false;
         }
-        let drives = &state.drives[..self.drives()];
+        let drives = &state.drives[..self.all_drive_count()];
         let all = || drives.iter().flat_map(|drive| present(&drive.records));
+        let faults = state.cluster_state.failures + state.cluster_state.wiped;
+        let margin = usize::from(self.config.moves > 0 && self.config.parity > 0 && faults == 0);
         let is_recoverable = |record: Record| {
-            all().filter(|stored| stored.same_as(record)).count()
-                >= self.header(record).recommit_quorum()
+            let holders = drives
+                .iter()
+                .enumerate()
+                .filter(|(_, drive)| present(&drive.records).any(|stored| stored.same_as(record)));
+            let shards = holders.fold(0u16, |shards, (index, drive)| match drive.shard {
+                0 => shards | 1 << index,
+                shard => shards | 1 << (DRIVES + usize::from(shard)),
+            });
+            shards.count_ones() as usize >= self.header(record).recommit_quorum() + margin
         };
         !all().any(|record| record.seq() >= state.acked.seq() && is_recoverable(record))
     }
@@ -378,7 +425,7 @@ impl Model {
     /// Returns whether two different records on any drives share a sequence number.
     pub(crate) fn has_duplicate_seq(&self, state: &State) -> bool {
         let all = || {
-            state.drives[..self.drives()]
+            state.drives[..self.all_drive_count()]
                 .iter()
                 .flat_map(|drive| present(&drive.records))
         };

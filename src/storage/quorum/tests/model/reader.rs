@@ -8,7 +8,7 @@ use crate::config::{Mutant, Operation};
 use crate::linearizability::OpResult;
 use crate::model::{Model, Step, Successors};
 use crate::record::{Record, Records, pack_records, present};
-use crate::state::{Mode, Progress, Responses, State};
+use crate::state::{Drive, Mode, Progress, Responses, State};
 
 impl Model {
     pub(crate) fn reader_steps(&self, state: &State, out: &mut Successors) {
@@ -19,14 +19,20 @@ impl Model {
                 continue;
             }
             let reader = self.reader_index(op);
-            for drive in 0..self.drives() {
+            let responses = &state.readers[reader];
+            // A read can start on a node that has missed any number of row changes.
+            let rows = match responses.received {
+                0 => 0..=state.cluster_state.row,
+                _ => responses.row..=responses.row,
+            };
+            let members = |row| state.members_of(row).map(move |drive| (row, drive));
+            for (row, drive) in rows.flat_map(members) {
                 let drive_state = &state.drives[drive];
-                if state.readers[reader].received & 1 << drive != 0
-                    || drive_state.mode == Mode::Blank
-                {
+                if responses.received & 1 << drive != 0 || !self.accepts_read(drive_state, row) {
                     continue;
                 }
                 let mut next = state.clone();
+                next.readers[reader].row = row;
                 self.invoke(&mut next, op);
                 self.add_response(
                     &mut next.readers[reader],
@@ -48,6 +54,10 @@ impl Model {
                 self.reread(state, op, out);
             }
         }
+    }
+
+    fn accepts_read(&self, drive: &Drive, row: u8) -> bool {
+        drive.responds() && (drive.row <= row || self.config.has(Mutant::ReadAnyRow))
     }
 
     /// Returns the operation's index in `State::readers`.
@@ -114,13 +124,15 @@ impl Model {
 
     /// Queries the drive chosen by the decision again, and returns the record if it is unchanged.
     fn reread(&self, state: &State, op: usize, out: &mut Successors) {
-        let votes = self.to_votes(&state.readers[self.reader_index(op)]);
+        let responses = &state.readers[self.reader_index(op)];
+        let votes = self.to_votes(responses);
         let ReadDecision::Reread { drive_index } = decide_read(&votes, VersionSelector::Current)
         else {
             return;
         };
+        let drive_index = self.drives_by_position(responses)[drive_index];
         let drive_state = &state.drives[drive_index];
-        if drive_state.mode != Mode::Voting {
+        if drive_state.mode != Mode::Voting || !self.accepts_read(drive_state, responses.row) {
             return;
         }
         let latest = self.replicas(&self.read_drive(drive_state, VersionSelector::Current));

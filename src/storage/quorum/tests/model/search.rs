@@ -1,6 +1,6 @@
 //! State space exploration: breadth-first search, random walks and counterexample traces.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasherDefault, Hasher};
 
 use crate::model::{Model, Step, Successors};
@@ -17,6 +17,10 @@ pub(crate) enum Violation {
     DuplicateSeq,
     /// The loss of one node would leave the key undecidable or unreadable.
     DependsOnNode,
+    /// A move leaves too few voters.
+    NoQuorum,
+    /// No sequence of steps completes a move.
+    Stuck,
 }
 
 /// How a search ended.
@@ -63,11 +67,15 @@ pub(crate) fn explore(model: &Model, limit: usize) -> Report {
     seen.insert(start.fingerprint());
     let mut level = vec![(0u32, start)];
     let mut next = Successors::new();
+    let mut depth = 0;
     while !level.is_empty() {
         let mut next_level = Vec::new();
         for (number, state) in level {
             model.successors(&state, &mut next);
-            for (step, (_, successor)) in next.drain(..).enumerate() {
+            for (step, (label, successor)) in next.drain(..).enumerate() {
+                if !model.allows(label, depth) {
+                    continue;
+                }
                 let successor = model.canonical(successor);
                 if !seen.insert(successor.fingerprint()) {
                     continue;
@@ -93,10 +101,62 @@ pub(crate) fn explore(model: &Model, limit: usize) -> Report {
             }
         }
         level = next_level;
+        depth += 1;
     }
+    let prefix_len = model.config.prefix.split_whitespace().count();
+    assert!(
+        depth > prefix_len,
+        "step {depth} of the prefix is impossible"
+    );
     Report {
         states: seen.len(),
         outcome: Outcome::Exhausted,
+    }
+}
+
+/// Visits all states, and checks that each can reach one in which no move is under way. Further
+/// failures and lease grants do not count as progress.
+pub(crate) fn check_progress(model: &Model) -> Report {
+    let start = model.canonical(model.initial_state());
+    let mut ids: HashMap<u64, u32, BuildHasherDefault<IdentityHasher>> = HashMap::default();
+    ids.insert(start.fingerprint(), 0);
+    let mut parents: ParentLinks = vec![(u32::MAX, 0)];
+    let mut predecessors: Vec<Vec<u32>> = vec![Vec::new()];
+    let mut settled = Vec::new();
+    let mut queue = VecDeque::from([(0u32, start)]);
+    let mut next = Successors::new();
+    while let Some((number, state)) = queue.pop_front() {
+        settled.extend((!model.is_moving(&state)).then_some(number));
+        model.successors(&state, &mut next);
+        for (choice, (step, successor)) in (0..).zip(next.drain(..)) {
+            let successor = model.canonical(successor);
+            let id = *ids.entry(successor.fingerprint()).or_insert_with(|| {
+                let id = u32::try_from(parents.len()).expect("models are small");
+                parents.push((number, choice));
+                predecessors.push(Vec::new());
+                queue.push_back((id, successor));
+                id
+            });
+            if !matches!(
+                step,
+                Step::Fail { .. } | Step::Grant { .. } | Step::Renew { .. }
+            ) {
+                predecessors[id as usize].push(number);
+            }
+        }
+    }
+    let mut can_settle = vec![false; parents.len()];
+    while let Some(id) = settled.pop() {
+        if !std::mem::replace(&mut can_settle[id as usize], true) {
+            settled.append(&mut predecessors[id as usize]);
+        }
+    }
+    let stuck = (0..).zip(can_settle).find(|(_, can_settle)| !can_settle);
+    Report {
+        states: parents.len(),
+        outcome: stuck.map_or(Outcome::Exhausted, |(id, _)| {
+            Outcome::Violated(Violation::Stuck, reconstruct_trace(model, &parents, id))
+        }),
     }
 }
 
@@ -111,6 +171,7 @@ pub(crate) fn random_walks(model: &Model, walks: usize) -> Report {
         let mut steps = Vec::new();
         while steps.len() < STEPS_MAX && !model.is_terminal(&state) {
             model.successors(&state, &mut next);
+            next.retain(|(step, _)| model.allows(*step, steps.len()));
             if next.is_empty() {
                 break;
             }
@@ -153,6 +214,8 @@ fn check_invariants(model: &Model, state: &State) -> Option<Violation> {
         Some(Violation::LostWrite)
     } else if model.depends_on_a_node(state) {
         Some(Violation::DependsOnNode)
+    } else if model.move_breaks_quorum(state) {
+        Some(Violation::NoQuorum)
     } else {
         model
             .has_duplicate_seq(state)

@@ -6,7 +6,7 @@ use std::hash::{Hash, Hasher};
 use crate::linearizability::Linearization;
 use crate::record::{Record, Records, present};
 
-pub(crate) const DRIVES: usize = 4;
+pub(crate) const DRIVES: usize = 5;
 pub(crate) const OPS: usize = 4;
 /// Maximum number of reads in a run.
 pub(crate) const READERS: usize = 2;
@@ -18,6 +18,30 @@ pub(crate) enum Mode {
     Voting,
     Rebuilding,
     Blank,
+    /// Does not hold the slot.
+    Spare,
+    /// Copies the records of another drive, and accepts no requests.
+    Learner,
+    /// Permanently lost.
+    Failed,
+}
+
+/// A drive's part in the current move.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+pub(crate) enum Role {
+    #[default]
+    None,
+    Source,
+    Target,
+}
+
+/// The last Raft entry of the current move.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+pub(crate) enum MovePhase {
+    #[default]
+    Copying,
+    Vacated,
+    Admitted,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
@@ -26,7 +50,24 @@ pub(crate) struct Drive {
     /// All records from lower epochs count as committed.
     pub(crate) floor: u8,
     pub(crate) mode: Mode,
+    /// Bit mask of the versions of the row that contain the drive.
+    pub(crate) rows: u8,
+    /// The drive rejects reads that use an older version of the row.
+    pub(crate) row: u8,
+    pub(crate) role: Role,
+    /// Drives with the same number, other than 0, store the same shard.
+    pub(crate) shard: u8,
     pub(crate) records: Records,
+}
+
+impl Drive {
+    pub(crate) fn responds(&self) -> bool {
+        matches!(self.mode, Mode::Voting | Mode::Rebuilding)
+    }
+
+    pub(crate) fn holds_data(&self) -> bool {
+        self.responds() || self.mode == Mode::Learner
+    }
 }
 
 /// The responses to one read: bit masks of the responding and the rebuilding drives, and their
@@ -35,6 +76,8 @@ pub(crate) struct Drive {
 pub(crate) struct Responses {
     pub(crate) received: u8,
     pub(crate) rebuilding: u8,
+    /// The version of the row that an unfenced read uses.
+    pub(crate) row: u8,
     pub(crate) records: [Records; DRIVES],
 }
 
@@ -54,6 +97,8 @@ pub(crate) enum Phase {
 pub(crate) struct Node {
     pub(crate) grant: u8,
     pub(crate) fence: u8,
+    /// The version of the row that the process knows.
+    pub(crate) row: u8,
     pub(crate) phase: Phase,
     /// Whether the recovery read requests all versions.
     pub(crate) reads_all_versions: bool,
@@ -65,6 +110,8 @@ pub(crate) struct Node {
     pub(crate) uncommitted: u8,
     /// A newer grant, which waits for the end of the commit in flight.
     pub(crate) pending_grant: u8,
+    /// The version of the row at that grant.
+    pub(crate) pending_row: u8,
     /// Bit mask of the counters that the commit in flight had before it was re-encoded.
     pub(crate) replaced: u8,
     /// The commit in flight.
@@ -131,6 +178,12 @@ pub(crate) struct ClusterState {
     pub(crate) membership: u8,
     pub(crate) wiped: u8,
     pub(crate) crashes: u8,
+    pub(crate) failures: u8,
+    pub(crate) moves: u8,
+    pub(crate) move_phase: MovePhase,
+    /// The current version of the row, and the one before a position was last vacated.
+    pub(crate) row: u8,
+    pub(crate) sealing_row: u8,
 }
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -150,6 +203,17 @@ pub(crate) struct State {
 }
 
 impl State {
+    /// Returns the drives in a version of the row.
+    pub(crate) fn members_of(&self, row: u8) -> impl Iterator<Item = usize> + '_ {
+        (0..DRIVES).filter(move |drive| self.drives[*drive].rows & 1 << row != 0)
+    }
+
+    /// Returns the bit mask of the drives to which a leaseholder sends its requests.
+    pub(crate) fn recipients(&self, node_index: usize) -> u8 {
+        let members = self.members_of(self.nodes[node_index].row);
+        members.fold(0, |mask, drive| mask | 1 << drive)
+    }
+
     /// Queues a message, merging it with an identical one in flight.
     pub(crate) fn send(&mut self, message: Message) {
         match self
@@ -224,7 +288,7 @@ impl State {
                     }
                     MessageKind::Discard => drive.fence > message.fence,
                 };
-                if is_noop && drive.mode != Mode::Blank {
+                if is_noop && drive.mode != Mode::Blank || drive.mode == Mode::Failed {
                     message.remaining &= !(1 << index);
                 }
             }
@@ -243,6 +307,14 @@ impl State {
         put(u32::from(drive_state.floor) << 16
             | u32::from(drive_state.fence) << 8
             | drive_state.mode as u32);
+        let Drive {
+            rows,
+            row,
+            role,
+            shard,
+            ..
+        } = *drive_state;
+        put(u32::from_be_bytes([rows, row, role as u8, shard]));
         drive_state
             .records
             .iter()
