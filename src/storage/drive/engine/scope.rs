@@ -80,9 +80,10 @@ impl RecordScope {
     pub(super) fn of_record(record_key: &Arc<RecordKey>, header: &RecordHeader) -> Self {
         Self {
             record_key: Arc::clone(record_key),
-            versions: match header.has_native_id() {
-                true => Versions::Native(header.created_seq),
-                false => Versions::Id(header.version),
+            versions: if header.has_native_id() {
+                Versions::Native(header.created_seq)
+            } else {
+                Versions::Id(header.version)
             },
         }
     }
