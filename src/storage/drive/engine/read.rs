@@ -154,6 +154,10 @@ impl EngineState {
 
     /// Reads records without blocking. Returns `None` if the caller must use a blocking read.
     pub(super) fn read_records_cached(&self, request: &RecordsRequest) -> Option<DriveRecords> {
+        // Only long histories are searched for late records.
+        if request.selector == VersionSelector::FirstLate {
+            return None;
+        }
         self.try_read_records(&self.tree(), request, ReadMode::NonBlocking)
             .ok()
     }

@@ -239,13 +239,8 @@ impl ErasureSet {
     ) -> Result<Option<Vec<RecordHeader>>, Error> {
         let marker = match excerpt.after {
             None => None,
-            Some(id) => match (self.find_version(loc, id).await?, id) {
-                (Some(header), _) => Some(header.created_seq),
-                (None, VersionId::Versioned(id)) if self.leaseholder.may_have_issued(id) => {
-                    Some(id)
-                }
-                (None, _) => None,
-            },
+            Some(VersionId::Versioned(id)) if self.leaseholder.may_have_issued(id) => Some(id),
+            Some(id) => (self.find_version(loc, id).await?).map(|header| header.created_seq),
         };
         let top = Window::whole().newest;
         let Some(marker) = marker else {
@@ -263,6 +258,12 @@ impl ErasureSet {
         if versions.first().map(|header| header.version) == excerpt.after {
             return Ok(Some(versions));
         }
+        // A foreign ID can look like a native one.
+        if let Some(id) = excerpt.after
+            && self.find_version(loc, id).await?.is_some()
+        {
+            return Ok(None);
+        }
         let Some(newest) = self.read_ordered_versions(loc, top, 1).await? else {
             return Ok(None);
         };
@@ -271,7 +272,7 @@ impl ErasureSet {
             versions.retain(|header| header.version != current.version);
             versions.insert(0, *current);
         }
-        // A deleted foreign version can have an ID that looks like a position.
+        // The marker may have been such an ID, so it shows no position among foreign versions.
         let has_foreign = versions.iter().any(|header| header.foreign.is_some());
         Ok((!has_foreign).then_some(versions))
     }
