@@ -242,7 +242,7 @@ impl<'a> Planner<'a> {
         planner
     }
 
-    /// Returns the share of a drive's space that its slots and `added` bytes take.
+    /// Returns the fraction of a drive's capacity in use after `added` more bytes.
     fn fill_with(&self, drive: usize, added: f64) -> f64 {
         (self.loads[drive] + added).max(0.0) / self.request.drives[drive].capacity as f64
     }

@@ -85,7 +85,7 @@ pub(crate) struct Bootstrapper {
     state: Mutex<(BootstrapState, AcceptorStorage)>,
     /// This node's drives, once they are open.
     topology: Mutex<Weak<Topology>>,
-    /// Until then, the drives that have their index, if this node waits to rebuild others.
+    /// The drives to report as intact while this node waits to rebuild its other drives.
     pub(crate) unopened_drives: Vec<DrivePosition>,
 }
 
@@ -270,7 +270,7 @@ impl Bootstrapper {
         }
     }
 
-    /// Returns the drives that `caller` could rebuild from.
+    /// Returns this node's intact drives, or none if `caller` belongs to another deployment.
     fn intact_drives(&self, caller: &Hello) -> Vec<DrivePosition> {
         if caller.deployment != self.hello().deployment {
             return Vec::new();

@@ -177,7 +177,7 @@ fn position_write(position: u64) -> MetaWrite {
     }
 }
 
-/// Returns the error for a drive whose index should be in `path`.
+/// Returns the error that keeps a drive offline if its index in `path` is missing or outdated.
 pub(super) fn missing_index_error(path: &Path) -> Error {
     Error::Offline(Arc::from(format!(
         "the drive's index in {} is missing or outdated; mount the current one, or see \

@@ -27,7 +27,7 @@ enum Versions {
     Native(SequenceNumber),
     /// The null version or a foreign one, whose records can be anywhere.
     Id(VersionId),
-    /// Several such versions.
+    /// Several null or foreign versions.
     Ids(Vec<VersionId>),
     /// The versions that have a record in this closed range of `created_seq`.
     Created(SequenceNumber, SequenceNumber),
@@ -39,17 +39,17 @@ enum Versions {
 pub(super) struct ScopedRecords {
     /// The records in the index, newest first.
     pub(super) values: Vec<IndexValue>,
-    /// What they are.
+    /// The part of the key's history that `values` covers.
     pub(super) extent: Extent,
 }
 
-/// The records of a key that were loaded.
+/// The part of a key's history that was loaded.
 #[derive(Default)]
 pub(super) enum Extent {
-    /// All of them.
+    /// The whole history.
     #[default]
     Key,
-    /// Those that match `loaded`.
+    /// The records that match `loaded`.
     Part {
         loaded: Search,
         /// Matches the records of the scope. The others are loaded only for their files.
@@ -58,7 +58,7 @@ pub(super) enum Extent {
 }
 
 impl Extent {
-    /// Returns whether such a record would have been loaded.
+    /// Returns whether a record with this header lies within the loaded part.
     pub(super) fn includes(&self, header: &RecordHeader) -> bool {
         match self {
             Self::Key => true,

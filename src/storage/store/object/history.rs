@@ -198,8 +198,8 @@ impl ErasureSet {
         Ok(recovered)
     }
 
-    /// Reads the headers of the newest versions with a fenced read: the current version and its
-    /// successor at least, as far as they exist.
+    /// Reads the headers of the newest versions with a fenced read. They include the current version
+    /// and the one before it, if those exist.
     pub(crate) async fn recover_head(
         self: &Arc<Self>,
         guard: &KeyGuard,
