@@ -24,6 +24,13 @@ def use_metadata_dir(server):
     return directory
 
 
+def use_metadata_dirs(lab):
+    """Gives each node a metadata directory and public metrics, and returns the directories."""
+    for node in lab.nodes:
+        node.variables.update(PUBLIC_METRICS)
+    return [use_metadata_dir(node) for node in lab.nodes]
+
+
 def snapshot(drives):
     return {path: path.stat().st_mtime_ns for drive in drives for path in drive.rglob("*")}
 
@@ -107,9 +114,7 @@ def test_cluster_state_is_restored_and_recovered_in_the_metadata_directory():
 @pytest.mark.slow
 def test_node_with_an_emptied_directory_is_rebuilt_by_its_peers():
     with Lab(3, 2) as lab:
-        directories = [use_metadata_dir(node) for node in lab.nodes]
-        for node in lab.nodes:
-            node.variables.update(PUBLIC_METRICS)
+        directories = use_metadata_dirs(lab)
         emptied, second, third = lab.start().nodes
         stored = fill(second, 20)
         lab.wait_healed()
@@ -144,7 +149,7 @@ def test_node_with_an_emptied_directory_is_rebuilt_by_its_peers():
 @pytest.mark.parametrize("mistake", ["empty", "outdated"])
 def test_wrong_directories_on_more_nodes_than_the_parity_covers_lose_nothing(mistake):
     with Lab(3, 2) as lab:
-        directories = [use_metadata_dir(node) for node in lab.nodes][:2]
+        directories = use_metadata_dirs(lab)[:2]
         *affected, intact = lab.start().nodes
         lab.wait_healed()
         for node, directory in zip(affected, directories, strict=True):
@@ -178,9 +183,7 @@ def test_wrong_directories_on_more_nodes_than_the_parity_covers_lose_nothing(mis
 @pytest.mark.slow
 def test_nodes_that_each_lost_one_subdirectory_do_not_wait_for_each_other():
     with Lab(3, 4) as lab:
-        directories = [use_metadata_dir(node) for node in lab.nodes]
-        for node in lab.nodes:
-            node.variables.update(PUBLIC_METRICS)
+        directories = use_metadata_dirs(lab)
         stored = fill(lab.start().nodes[0], 10)
         lab.wait_healed()
         for node, directory in zip(lab.nodes, directories, strict=True):
